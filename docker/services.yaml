@@ -185,6 +185,7 @@ services:
     volumes:
       - ./rabbitmq/start:/gaia/start:ro
       - ../configs/rabbitmq/rabbitmq.conf:/etc/rabbitmq/conf.d/20-fleet.conf:ro
+      - ../configs/rabbitmq/advanced.config:/etc/rabbitmq/advanced.config:ro
       - ../configs/rabbitmq/tls.conf:/etc/rabbitmq/conf.d/30-tls.conf:ro
       - ./rabbitmq/container.conf:/etc/rabbitmq/conf.d/40-container.conf:ro
     secrets:

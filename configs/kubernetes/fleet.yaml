@@ -20,7 +20,6 @@ data:
       url: postgres://gaia_worker@postgres.gaia.svc/gaia?sslmode=verify-full&sslrootcert=/etc/gaia/secrets/ca.pem
       password_file: /etc/gaia/secrets/database-worker
     admin:
-      listen: 0.0.0.0:9464
       token_file: /etc/gaia/secrets/admin-token
 ---
 apiVersion: apps/v1
@@ -61,6 +60,9 @@ spec:
           image: gaia-fleet:0.1.0
           args: [dispatcher, --config, /etc/gaia/gaia.yaml]
           env:
+            # The image sets this variable to a local address, which the probes cannot reach. It overrides gaia.yaml.
+            - name: GAIA_ADMIN_LISTEN
+              value: 0.0.0.0:9464
             - name: GAIA_AMQP_URL
               value: amqps://gaia-dispatcher@rabbitmq.gaia.svc:5671/gaia?cacertfile=/etc/gaia/secrets/ca.pem
             - name: GAIA_AMQP_PASSWORD_FILE
@@ -146,6 +148,9 @@ spec:
           image: gaia-fleet:0.1.0
           args: [web, --config, /etc/gaia/gaia.yaml]
           env:
+            # The image sets this variable to a local address, which the probes cannot reach. It overrides gaia.yaml.
+            - name: GAIA_ADMIN_LISTEN
+              value: 0.0.0.0:9464
             - name: GAIA_AMQP_URL
               value: amqps://gaia-web@rabbitmq.gaia.svc:5671/gaia?cacertfile=/etc/gaia/secrets/ca.pem
             - name: GAIA_AMQP_PASSWORD_FILE
@@ -243,6 +248,9 @@ spec:
           image: gaia-fleet:0.1.0
           args: [worker, --config, /etc/gaia/gaia.yaml]
           env:
+            # The image sets this variable to a local address, which the probes cannot reach. It overrides gaia.yaml.
+            - name: GAIA_ADMIN_LISTEN
+              value: 0.0.0.0:9464
             - name: GAIA_WORKER_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}

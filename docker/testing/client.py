@@ -28,6 +28,10 @@ def connect(system: System, user: str, port: int, password: str | None = None) -
 class Client:
     """Publishes jobs until it is stopped, and collects their results. Jobs that are not confirmed are published again."""
 
+    # More than the default, because the page of browser jobs is unavailable while gaia web is killed.
+    attempts_max = 20
+    interval_seconds = 0.0
+
     def __init__(self, system: System, ports: list[int], run: str, files: int = 8):
         self.system, self.ports, self.run, self.files = system, ports, run, files
         self.queue = f"gaia.reply.{run}"
@@ -116,7 +120,7 @@ class Client:
     def _publish(self, connection) -> None:
         channel = connection.channel()
         channel.confirm_delivery()
-        while not self._enough.is_set():
+        while not self._enough.wait(self.interval_seconds):
             key, job_type, payload = self.job(len(self.published))
             # If this fails, the job is published again. That is harmless, because it has the same key.
             channel.basic_publish(
@@ -124,8 +128,7 @@ class Client:
                 properties=pika.BasicProperties(
                     type=job_type, message_id=key, correlation_id=key, reply_to=self.queue,
                     content_type="application/json", delivery_mode=2,
-                    # More attempts, because the page is unavailable while gaia web is killed.
-                    headers={"x-gaia-max-attempts": 20}))
+                    headers={"x-gaia-max-attempts": self.attempts_max}))
             self.published.append(key)
 
     def _consume(self, connection) -> None:

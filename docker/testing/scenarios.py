@@ -6,11 +6,11 @@ import uuid
 from .audit import audit
 from .client import Client
 from .rights import check_broker, check_database
-from .system import Failure, System, say, wait_until
+from .system import Compose, Failure, say, wait_until
 from .web import Gateway, check_live_events
 
 
-def begin(system: System) -> None:
+def begin(system: Compose) -> None:
     arguments = [] if system.has_browser else ["--scale", "browser=0"]
     say("building and pulling images that are missing")
     system.prepare(*arguments)
@@ -23,14 +23,14 @@ def run_name() -> str:
     return f"run-{uuid.uuid4().hex[:8]}"
 
 
-def scale_under_load(system: System, client: Client, share: int) -> None:
+def scale_under_load(system: Compose, client: Client, share: int) -> None:
     for count in (4, 1, 3):
         system.scale("worker", count)
         client.publish_until(len(client.published) + share)
         say(f"{count} workers; {len(client.published)} jobs published, {len(client.outcomes)} done")
 
 
-def single(system: System, jobs: int) -> None:
+def single(system: Compose, jobs: int) -> None:
     begin(system)
     check_broker(system)
     check_database(system, "postgres")
@@ -53,13 +53,13 @@ def single(system: System, jobs: int) -> None:
         doctor(system)
 
 
-def doctor(system: System) -> None:
+def doctor(system: Compose) -> None:
     """Runs `gaia doctor` and prints its summary."""
     text = system.run("--profile", "doctor", "run", "--rm", "-T", "doctor")
     say("gaia doctor: " + " ".join(text.split())[-200:])
 
 
-def cluster(system: System, jobs: int) -> None:
+def cluster(system: Compose, jobs: int) -> None:
     begin(system)
     members = json.loads(system.inside(
         "rabbitmq-1", "rabbitmq-queues", "quorum_status", "--vhost", "gaia", "gaia.jobs.gaia", "--formatter", "json"))
@@ -81,7 +81,7 @@ def cluster(system: System, jobs: int) -> None:
         Gateway(system).check("postgres-2")
 
 
-def lose_nodes(system: System, client: Client, share: int) -> None:
+def lose_nodes(system: Compose, client: Client, share: int) -> None:
     """Kills each node in turn, so the leader of each queue is killed once."""
     for node in ("rabbitmq-2", "rabbitmq-3", "rabbitmq-1"):
         system.kill(node)
@@ -91,7 +91,7 @@ def lose_nodes(system: System, client: Client, share: int) -> None:
         say(f"{node} is back")
 
 
-def primary_returns(system: System, client: Client, share: int) -> None:
+def primary_returns(system: Compose, client: Client, share: int) -> None:
     """The primary comes back without a promotion. The fleet waits for it and continues."""
     system.kill("postgres-1")
     say(f"postgres-1, the primary, killed; {len(client.outcomes)} done")
@@ -101,7 +101,7 @@ def primary_returns(system: System, client: Client, share: int) -> None:
     say(f"postgres-1 is back as the primary; {len(client.outcomes)} done")
 
 
-def primary_is_replaced(system: System, client: Client, share: int) -> None:
+def primary_is_replaced(system: Compose, client: Client, share: int) -> None:
     """An operator promotes the standby. The old primary comes back as a standby."""
     system.kill("postgres-1")
     system.inside("postgres-2", "/gaia/promote")

@@ -1,4 +1,6 @@
-"""Runs the system under test with Docker Compose."""
+"""The system under test, and how to run it with Docker Compose."""
+import contextlib
+import json
 import os
 import pathlib
 import shlex
@@ -8,7 +10,7 @@ import time
 
 DIRECTORY = pathlib.Path(__file__).resolve().parent.parent
 
-# The timeout of a compose command, in seconds.
+# The timeout of a command, in seconds.
 COMMAND_SECONDS_MAX = 300
 # The timeout for building and pulling images, in seconds. With few cores, this takes a long time.
 IMAGES_SECONDS_MAX = 7200
@@ -40,18 +42,70 @@ def wait_until(what: str, condition, seconds: float = 120) -> None:
         time.sleep(0.5)
 
 
+@contextlib.contextmanager
+def background(command: list, environment: dict[str, str]):
+    """Runs a command while the block runs. Its output shows the progress."""
+    with subprocess.Popen(command, env=environment) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
 class System:
+    """The fleet and its servers. A subclass runs them with its `tool`, and has `inside`, `ready`, `logs` and `down`."""
+
+    tool: str
+    command: list[str]
+    environment: dict[str, str]
+    secrets: pathlib.Path
+    # Where this machine reaches the broker's nodes.
+    ports: list[int]
+    has_browser = False
+    status_options: list[str] = []
+
+    def run(self, *arguments: str, input: str | None = None) -> str:
+        """Runs a command of the tool and returns its standard output."""
+        return self.execute(f"{self.tool} {' '.join(arguments)}", [*self.command, *arguments], input)
+
+    def execute(self, what: str, command: list[str], input: str | None = None) -> str:
+        try:
+            done = subprocess.run(command, env=self.environment, text=True, capture_output=True, timeout=COMMAND_SECONDS_MAX, input=input)
+        except subprocess.TimeoutExpired:
+            raise Failure(f"{what}: not done within {COMMAND_SECONDS_MAX} s") from None
+        except FileNotFoundError:
+            raise Failure(f"{command[0]} is not installed") from None
+        if done.returncode != 0:
+            raise Failure(f"{what} ended with {done.returncode}:\n{done.stderr[-3000:]}{done.stdout[-2000:]}")
+        return done.stdout
+
+    def sql(self, service: str, statement: str) -> list[list[str]]:
+        """Runs a statement as the database's superuser and returns the rows."""
+        text = self.inside(
+            service, "psql", "-X", "-At", "-F", "\t", "-U", "postgres", "-d", "gaia", "-c", statement)
+        return [line.split("\t") for line in text.splitlines()]
+
+    def secret(self, name: str) -> str:
+        return (self.secrets / name).read_text().strip()
+
+    def status(self) -> dict:
+        return json.loads(self.inside("dispatcher", "gaia", "status", "--quick", "--json", *self.status_options))
+
+
+class Compose(System):
     """The services of a compose file, with a unique project name and free ports."""
+
+    tool = "compose"
 
     def __init__(self, file: str, broker_image: str, secrets: pathlib.Path, wants_browser: bool):
         self.name = f"gaia-test-{os.getpid()}-{file.removesuffix('.yaml').replace('.', '-')}"
         self.secrets = secrets
-        command = shlex.split(os.environ.get("COMPOSE", "docker compose"))
-        self.command = [*command, "--project-name", self.name, "--file", str(DIRECTORY / file)]
-        self.command += ["--file", str(DIRECTORY / "testing/web.yaml")]
-        self.has_browser = wants_browser and file == "compose.yaml"
+        self.options = ["--project-name", self.name]
+        self.add_file(file)
+        self.add_file("testing/web.yaml")
+        self.has_browser = wants_browser
         if self.has_browser:
-            self.command += ["--file", str(DIRECTORY / "testing/browser.yaml")]
+            self.add_file("testing/browser.yaml")
         self.ports = [free_port() for _ in range(3)]
         # If the test uses no browsers, do not build their image.
         image = {} if self.has_browser else {"GAIA_BROWSER_IMAGE": os.environ.get("GAIA_IMAGE", "gaia-fleet")}
@@ -66,17 +120,9 @@ class System:
             "GATEWAY_STATS_PORT": str(free_port()),
         }
 
-    def run(self, *arguments: str, seconds: float = COMMAND_SECONDS_MAX, input: str | None = None) -> str:
-        """Runs a compose command and returns its standard output."""
-        try:
-            done = subprocess.run(
-                [*self.command, *arguments], env=self.environment, text=True, capture_output=True, timeout=seconds,
-                input=input)
-        except subprocess.TimeoutExpired:
-            raise Failure(f"compose {' '.join(arguments)}: not done within {seconds:.0f} s") from None
-        if done.returncode != 0:
-            raise Failure(f"compose {' '.join(arguments)} ended with {done.returncode}:\n{done.stderr[-3000:]}{done.stdout[-2000:]}")
-        return done.stdout
+    def add_file(self, file: str) -> None:
+        self.options += ["--file", str(DIRECTORY / file)]
+        self.command = [*shlex.split(os.environ.get("COMPOSE", "docker compose")), *self.options]
 
     def prepare(self, *arguments: str) -> None:
         """Builds and pulls missing images and creates the containers. The output of compose shows the progress."""
@@ -108,18 +154,15 @@ class System:
         """Runs a command in a service's container and returns its standard output."""
         return self.run("exec", "-T", service, *command, input=input)
 
-    def sql(self, service: str, statement: str) -> list[list[str]]:
-        """Runs a statement as the database's superuser and returns the rows."""
-        text = self.inside(
-            service, "psql", "-X", "-At", "-F", "\t", "-U", "postgres", "-d", "gaia", "-c", statement)
-        return [line.split("\t") for line in text.splitlines()]
+    def ready(self, service: str) -> list[str]:
+        """The host names of the service's healthy containers."""
+        filters = [f"label=com.docker.compose.project={self.name}", f"label=com.docker.compose.service={service}", "health=healthy"]
+        docker = shlex.split(os.environ.get("DOCKER", "docker"))
+        return self.execute("docker ps", [*docker, "ps", "--quiet", *(f"--filter={each}" for each in filters)]).split()
 
     def url(self, service: str, port: int) -> str:
         """Where this machine reaches a published port."""
         return "http://" + self.run("port", service, str(port)).strip()
-
-    def secret(self, name: str) -> str:
-        return (self.secrets / name).read_text().strip()
 
     def logs(self) -> str:
         return self.run("logs", "--no-color", "--timestamps")

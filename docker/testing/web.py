@@ -6,7 +6,7 @@ import urllib.error
 import urllib.request
 import uuid
 
-from .system import Failure, System, say, wait_until
+from .system import Compose, Failure, say, wait_until
 
 TIMEOUT_SECONDS = 60
 
@@ -32,7 +32,7 @@ def expect(status: int, response):
 class Gateway:
     """Adds a route to jobs and a key."""
 
-    def __init__(self, system: System):
+    def __init__(self, system: Compose):
         self.system, self.url = system, system.url("gateway", 8000)
         system.inside("gateway", "gaia", "route", "add", "/api/run", "--jobs", "usability")
         self.key = system.inside("gateway", "gaia", "key", "add", "--principal", "test", "--rate", "50/s").strip()
@@ -51,7 +51,7 @@ class Gateway:
         say(f"the gateway refuses a wrong key and a wrong type, and runs a job: {output}")
 
 
-def check_live_events(system: System) -> None:
+def check_live_events(system: Compose) -> None:
     url, token = system.url("web", 8080) + "/v1/events?topic=broadcast", system.secret("http-token")
     text, deadline = uuid.uuid4().hex, time.monotonic() + TIMEOUT_SECONDS
     with expect(200, request(url, token)) as stream:

@@ -1,0 +1,94 @@
+# Used by the scenario `kubernetes` of docker/test: RabbitMQ and PostgreSQL as in services.yaml, and a volume that the workers share.
+# The servers keep no data, so do not use them for anything else.
+apiVersion: v1
+kind: Service
+metadata: {name: rabbitmq}
+spec:
+  clusterIP: None
+  selector: {app: gaia-rabbitmq}
+  ports: [{port: 5671}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: rabbitmq}
+spec:
+  selector:
+    matchLabels: {app: gaia-rabbitmq}
+  template:
+    metadata:
+      labels: {app: gaia-rabbitmq}
+    spec:
+      # The token's directory would be inside /run/secrets.
+      automountServiceAccountToken: false
+      containers:
+        - name: rabbitmq
+          image: docker.io/library/rabbitmq:4-management
+          command: [bash, /gaia/start]
+          readinessProbe:
+            tcpSocket: {port: 5671}
+          volumeMounts:
+            - {name: files, mountPath: /gaia}
+            - {name: files, mountPath: /etc/rabbitmq/conf.d/20-fleet.conf, subPath: rabbitmq.conf}
+            - {name: files, mountPath: /etc/rabbitmq/advanced.config, subPath: advanced.config}
+            - {name: files, mountPath: /etc/rabbitmq/conf.d/30-tls.conf, subPath: tls.conf}
+            - {name: files, mountPath: /etc/rabbitmq/conf.d/40-container.conf, subPath: container.conf}
+            - {name: secrets, mountPath: /run/secrets}
+            - {name: secrets, mountPath: /etc/gaia/tls/ca.pem, subPath: ca.pem}
+            - {name: secrets, mountPath: /etc/gaia/tls/broker.pem, subPath: rabbitmq.pem}
+            - {name: secrets, mountPath: /etc/gaia/tls/broker-key.pem, subPath: rabbitmq-key.pem}
+      volumes:
+        - {name: files, configMap: {name: rabbitmq}}
+        - {name: secrets, secret: {secretName: servers}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: postgres}
+spec:
+  clusterIP: None
+  selector: {app: gaia-postgres}
+  ports: [{port: 5432}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: postgres}
+spec:
+  selector:
+    matchLabels: {app: gaia-postgres}
+  template:
+    metadata:
+      labels: {app: gaia-postgres}
+    spec:
+      automountServiceAccountToken: false
+      containers:
+        - name: postgres
+          image: docker.io/timescale/timescaledb:latest-pg17
+          command: [bash, /gaia/start]
+          args:
+            - postgres
+            - --ssl=on
+            - --ssl_cert_file=/run/secrets/postgres.pem
+            - --ssl_key_file=/run/gaia/postgres.key
+            - --hba_file=/gaia/pg_hba.conf
+            - --shared_buffers=256MB
+          env:
+            - {name: POSTGRES_DB, value: gaia}
+            - {name: POSTGRES_PASSWORD_FILE, value: /run/secrets/database-superuser}
+          readinessProbe:
+            tcpSocket: {port: 5432}
+          volumeMounts:
+            - {name: files, mountPath: /gaia}
+            - {name: files, mountPath: /docker-entrypoint-initdb.d/100-fleet.sh, subPath: first-start.sh}
+            - {name: secrets, mountPath: /run/secrets}
+            - {name: run, mountPath: /run/gaia}
+      volumes:
+        - {name: files, configMap: {name: postgres, defaultMode: 0555}}
+        - {name: secrets, secret: {secretName: servers}}
+        - {name: run, emptyDir: {medium: Memory}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: files}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 1Gi}
