@@ -57,6 +57,23 @@ tests:
               summary: "A process job may or may not have taken effect: an operator must decide"
               description: "Find it with gaia dead list, then decide with gaia job resolve."
               runbook_url: "docs/monitoring.md#gaiajobindeterminate"
+  # GaiaJobsBlocked
+  - interval: 1m
+    input_series:
+      - series: 'gaia_fleet_blocked_jobs{instance="d"}'
+        values: '0 0 2x30'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: GaiaJobsBlocked
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaJobsBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Jobs are blocked because an upstream job has failed: an operator must decide"
+              description: "gaia status names one of them, and gaia job explain says what to do."
+              runbook_url: "docs/monitoring.md#gaiajobsblocked"
   # GaiaRetryStorm
   - interval: 1m
     input_series:

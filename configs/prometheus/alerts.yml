@@ -33,6 +33,14 @@ groups:
           summary: "A {{ $labels.subsystem }} job may or may not have taken effect: an operator must decide"
           description: "Find it with gaia dead list, then decide with gaia job resolve."
           runbook_url: docs/monitoring.md#gaiajobindeterminate
+      - alert: GaiaJobsBlocked
+        expr: 'max(gaia_fleet_blocked_jobs) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs are blocked because an upstream job has failed: an operator must decide"
+          description: "gaia status names one of them, and gaia job explain says what to do."
+          runbook_url: docs/monitoring.md#gaiajobsblocked
       - alert: GaiaRetryStorm
         expr: |
           sum by (subsystem) (rate(gaia_jobs_total{outcome="retried"}[5m]))

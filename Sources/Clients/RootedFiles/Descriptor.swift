@@ -16,7 +16,7 @@ struct Descriptor: ~Copyable, Sendable {
 
 /// The status of an entry, as stat(2) returns it.
 public struct FileStatus: Sendable, Hashable {
-    public enum Kind: String, Sendable, Codable {
+    public enum Kind: String, Sendable, Codable, CaseIterable {
         case file, directory, symlink, other
     }
 

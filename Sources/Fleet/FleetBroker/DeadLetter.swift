@@ -70,6 +70,8 @@ public struct DeadLetter: Sendable {
         let ours: Set<String> = [
             JobHeader.reason, JobHeader.error, JobHeader.queue, JobHeader.worker, JobHeader.shortened, "x-death",
             "x-delivery-count", JobHeader.parkedAt,
+            // The broker also routes by these, so each new publish would make more copies.
+            "CC", "BCC",
         ]
         properties.headers = properties.headers.filter { name, _ in
             !ours.contains(name) && !name.hasPrefix("x-first-death-") && !name.hasPrefix("x-last-death-")

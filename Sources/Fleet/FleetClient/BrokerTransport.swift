@@ -105,6 +105,11 @@ package final class BrokerTransport: JobTransport {
         }
         var reasons: [JobIdentity: String] = [:]
         for (document, report) in zip(documents, reports) where !report.isSafe {
+            // Sending it again would not help.
+            if ["conflict", "invalid"].contains(report.status) {
+                throw FleetClientError.rejected(
+                    document.job.identity, reason: report.status, message: report.message ?? "")
+            }
             reasons[document.job.identity] = report.message ?? report.status
         }
         guard reasons.isEmpty else { throw FleetClientError.notSent(reasons) }
@@ -139,6 +144,22 @@ package final class BrokerTransport: JobTransport {
 
     /// Asks the dispatcher to enqueue the jobs. They all get the trace context of the first.
     package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
+        var (parts, bytes): ([[JobDocument]], Int) = ([[]], 0)
+        for document in documents {
+            let size = document.line.utf8.count
+            if bytes + size > Self.requestBytes { (parts, bytes) = (parts + [[]], 0) }
+            parts[parts.count - 1].append(document)
+            bytes += size
+        }
+        var reports: [EnqueueReport] = []
+        for part in parts { reports += try await requestPart(part, within: limit) }
+        return reports
+    }
+
+    /// Larger requests are split. This is a quarter of the largest message that RabbitMQ 4 takes by default.
+    private static let requestBytes = 4 << 20
+
+    private func requestPart(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
         guard let first = documents.first else { return [] }
         try await awaitQueue(within: limit)
         let ticket = pending.expect("request")

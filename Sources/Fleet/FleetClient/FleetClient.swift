@@ -97,15 +97,12 @@ public struct FleetClient: Service {
             throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
         }
         if jobs.isEmpty { return [] }
-        let dropped = FleetClientError.invalid("a middleware must pass all jobs to 'next', or throw an error")
         let unsent = try jobs.map { try options.job($0.parameters, key: $0.key, producer: name) }
         var handles: [JobHandle<Parameters>] = []
-        try await middleware[...].send(unsent) { changed in
-            guard changed.count == unsent.count else { throw dropped }
+        try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             let results = try await transport.send(try changed.map { try options.document($0) })
             handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1) }
         }
-        guard handles.count == unsent.count else { throw dropped }
         return handles
     }
 }

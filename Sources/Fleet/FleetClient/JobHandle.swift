@@ -45,7 +45,8 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
     case notSent([JobIdentity: String])
     /// The broker or the dispatcher did not answer, or the client has stopped.
     case unavailable(String)
-    /// A worker could not run the message, and moved it to `gaia.dead`. `reason` is a word such as `conflict` or `unknown-type`.
+    /// The fleet cannot run the job, so do not send it again unchanged. `reason` is a word such as `conflict` or `unknown-type`. If a
+    /// wait throws this, the message is in `gaia.dead`. If `send` throws it, the fleet can have other jobs of the call.
     case rejected(JobIdentity, reason: String, message: String)
     /// The job has ended as `discarded`, `cancelled` or `indeterminate`. Code and message are those of its last error.
     case failed(JobIdentity, JobState, code: String, message: String)

@@ -106,7 +106,7 @@ public struct Enqueuer: Sendable {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
         let end = ContinuousClock.now + patience
-        let refusals = await refusals(jobs, repeats, until: end)
+        let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
         for (index, element) in jobs.enumerated() {
             switch element {
             case .failure(let error):
@@ -127,6 +127,13 @@ public struct Enqueuer: Sendable {
                 } else if let refusal = refusals[document.job.type] {
                     line.status = refusal.status
                     line.message = refusal.message
+                } else if !unknownUpstream.isEmpty,
+                    let upstream = document.after.first(where: { unknownUpstream.contains($0.subsystem) })
+                {
+                    line.status = .invalid
+                    line.message =
+                        "'after' names \(upstream.job), but there is no subsystem '\(upstream.subsystem)'; "
+                        + "write SUBSYSTEM/KEY, also if the key contains a slash"
                 } else if document.cron != nil, schedules.count == Self.schedulesMax {
                     line.status = .invalid
                     line.message =
@@ -162,18 +169,23 @@ public struct Enqueuer: Sendable {
     /// If a request has more unknown types than this, the answer does not suggest similar names: that would take too long.
     private static let suggestionsMax = 20
 
-    /// The types whose jobs are refused, and why.
+    /// The types whose jobs are refused, and why; and the subsystems of upstream jobs that do not exist.
     private func refusals(
         _ jobs: [Result<JobDocument, InvalidJobDocument>], _ repeats: Repeats, until end: ContinuousClock.Instant
-    ) async -> [JobType: (status: EnqueueResult.Status, message: String)] {
+    ) async -> ([JobType: (status: EnqueueResult.Status, message: String)], Set<String>) {
         var refusals: [JobType: (status: EnqueueResult.Status, message: String)] = [:]
         var wanted: Set<JobType> = []
-        for case .success(let document) in jobs { wanted.insert(document.job.type) }
+        var (upstream, unknownUpstream): (Set<String>, Set<String>) = ([], [])
+        for case .success(let document) in jobs {
+            wanted.insert(document.job.type)
+            upstream.formUnion(document.after.lazy.map(\.subsystem))
+        }
         let toleratesAge = if case .published = repeats { true } else { false }
         do {
             let types = try await patiently(until: end) {
-                try await known.types(for: wanted, toleratesAge: toleratesAge)
+                try await known.types(for: wanted, subsystems: upstream, toleratesAge: toleratesAge)
             }
+            unknownUpstream = upstream.subtracting(types.subsystems)
             let unknown = wanted.filter { !types.accepts($0) }
             let suggests = unknown.count <= Self.suggestionsMax
             for type in unknown {
@@ -185,7 +197,7 @@ public struct Enqueuer: Sendable {
             let last = toleratesAge ? known.last : KnownTypes()
             for type in wanted where !last.accepts(type) { refusals[type] = (.failed, "\(error)") }
         }
-        return refusals
+        return (refusals, unknownUpstream)
     }
 
     // MARK: Into the ledger

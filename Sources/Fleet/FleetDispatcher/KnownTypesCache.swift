@@ -22,14 +22,16 @@ final class KnownTypesCache: Sendable {
         return types
     }
 
-    /// The known types, recent enough to check these types. If one of them is unknown, they are read again, since its worker may
+    /// The known types, recent enough to check these types and subsystems. If one of them is unknown, they are read again, since its worker may
     /// have just started.
     ///
     /// - Parameter toleratesAge: accept types from the cache however old it is, for requests that must work while the database is
     ///   unreachable.
-    func types(for wanted: some Sequence<JobType>, toleratesAge: Bool) async throws -> KnownTypes {
+    func types(for wanted: some Sequence<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
+        -> KnownTypes
+    {
         if let (types, readAt) = state.withLock({ $0 }), toleratesAge || .now - readAt < Self.lifetime,
-            wanted.allSatisfy(types.accepts)
+            wanted.allSatisfy(types.accepts), subsystems.isSubset(of: types.subsystems)
         {
             return types
         }

@@ -139,6 +139,8 @@ final class LeadershipRecord: Sendable {
             ("overdue_jobs", "Scheduled jobs that are due.", Double(fleet.overdue)),
             ("overdue_seconds", "How long the oldest due job has been waiting to be published.", fleet.overdueSeconds),
             ("held_jobs", "Jobs that are held because their type is paused.", Double(fleet.held)),
+            ("waiting_jobs", "Jobs that wait for other jobs, including blocked jobs.", Double(fleet.waitingJobs)),
+            ("blocked_jobs", "Jobs that are blocked because an upstream job has failed.", Double(fleet.blockedJobs)),
             (
                 "dead_jobs", "Discarded and indeterminate jobs that are kept for an operator.",
                 Double(fleet.discardedJobs)

@@ -96,6 +96,7 @@ struct UnroutableService: Sendable {
             }
         }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
+        var dead: [JobIdentity?] = []
         for delivery in open {
             let rejection = Rejection(.unroutable, reason(delivery, types))
             if let again = again(delivery, withQueue) {
@@ -110,8 +111,10 @@ struct UnroutableService: Sendable {
                     ))
             } else {
                 moves.append((deadLetter(delivery, rejection), rejection.notices(delivery, worker: configuration.name)))
+                dead.append(DeadLetter(delivery).identity)
             }
         }
+        try await store.noteDeadLetters(.added, of: dead.compactMap(\.self))
         var (left, moved, notices): ([AMQPDelivery], [AMQPDeliveryTag], [AMQPMessage]) = ([], [], [])
         var refusal: AMQPPublishOutcome?
         for ((delivery, move), outcome) in zip(zip(open, moves), await publisher.publish(moves.map(\.message))) {

@@ -27,6 +27,7 @@ public protocol JobParameters: Codable, Sendable {
     /// decoded.
     static var type: JobType { get }
     /// Describes the payload to producers in other languages; `gaia types --json` prints it. The default allows any object.
+    /// ``JSONSchema/inferred(from:)`` derives a schema from a Swift type.
     static var schema: JSONSchema { get }
     /// Describes the handler's output, so that `gaia types check` can find changes that break its consumers. The default allows
     /// any value. Outputs are not checked against it.
@@ -74,6 +75,8 @@ public struct JobContext: Sendable {
     public let limits: any JobLimits
     /// Used by ``enqueue(_:after:before:always:)`` and ``upstream(_:)``.
     let workflows: (any JobWorkflows)?
+    /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
+    var middleware: [any JobMiddleware] = []
 
     private let report: @Sendable (JobProgress) -> Void
     private let confirm: @Sendable () async throws -> Void
@@ -231,6 +234,7 @@ public struct JobDefinition: Sendable {
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Output
     ) {
+        (parameters as? any JobWithOutput.Type)?.requireOutput(Output.self)
         self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
             parameters, context -> String in
             try PayloadCoding.encode(try await run(parameters, context))
@@ -243,6 +247,7 @@ public struct JobDefinition: Sendable {
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
     ) {
+        (parameters as? any JobWithOutput.Type)?.requireOutput(Void.self)
         self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
             parameters, context -> String in
             try await run(parameters, context)
@@ -277,13 +282,17 @@ public struct JobDefinition: Sendable {
         return definition
     }
 
-    /// The same job with middleware around each attempt. The first middleware is the outermost.
+    /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the outermost.
     public func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
         var definition = self
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)
             return Prepared(isRepeatable: job.isRepeatable) { context in
-                try await middleware[...].run(context) { RawJSON(unchecked: try await job(context)) }.text
+                var context = context
+                context.middleware += middleware
+                return try await JobContext.$current.withValue(context) { [context] in
+                    try await middleware[...].run(context) { RawJSON(unchecked: try await job(context)) }.text
+                }
             }
         }
         return definition

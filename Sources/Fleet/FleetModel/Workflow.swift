@@ -9,7 +9,11 @@ public struct Upstream: Sendable, Equatable, ExpressibleByStringInterpolation {
     public static let countMax = 100_000
 
     public init(_ job: String, always: Bool = false) { (self.job, self.always) = (job, always) }
+    /// Takes the `identity` of a job, a handle or a context.
+    public init(_ job: JobIdentity, always: Bool = false) { self.init(job.description, always: always) }
     public init(stringLiteral job: String) { self.init(job) }
+
+    package var subsystem: String { String(Substring(job.utf8.prefix { $0 != UInt8(ascii: "/") })) }
 
     /// Reads the value of `after`.
     static func list(compact text: Substring.UTF8View) throws(InvalidJobDocument) -> [Upstream] {
@@ -38,7 +42,7 @@ public struct Upstream: Sendable, Equatable, ExpressibleByStringInterpolation {
     }
 
     /// Reads and checks `SUBSYSTEM/KEY`.
-    static func identity(_ name: String) throws(InvalidJobDocument) -> JobIdentity {
+    package static func identity(_ name: String) throws(InvalidJobDocument) -> JobIdentity {
         guard let identity = JobIdentity(name), JobType.isSubsystem(identity.subsystem) else {
             throw InvalidJobDocument(
                 "'\(PrintableText(String(name.prefix(100))))' does not name a job; write SUBSYSTEM/KEY, such as api/order-17"
@@ -69,7 +73,7 @@ extension [Upstream] {
 /// What became of a job that the running job has waited for.
 public struct UpstreamResult: Sendable, Equatable {
     public let job: JobIdentity
-    /// Its state now. Without `always` it is `succeeded`. Nil if the ledger no longer has the job.
+    /// Its state now. Without `always` it is `succeeded`. A dead-lettered job is `discarded`. Nil if the ledger no longer has the job.
     public let state: JobState?
     /// Nil unless the job succeeded.
     public let output: RawJSON?
@@ -111,7 +115,7 @@ public enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
     }
 }
 
-/// What handlers need for workflows. A worker uses the ledger; implement it yourself to test a handler.
+/// What handlers need for workflows. A worker uses the ledger, and a `JobRunner` of `FleetTesting` uses its memory.
 public protocol JobWorkflows: Sendable {
     /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:)``.
     func enqueue(
@@ -150,7 +154,7 @@ extension JobContext {
     /// next attempt adds only those that are missing.
     ///
     /// - Parameters:
-    ///   - jobs: any number. They get the trace context of this job.
+    ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job.
     ///   - after: the jobs that each of them waits for.
     ///   - next: a job, as `SUBSYSTEM/KEY`, that must wait for these jobs. It must already wait for the running job, directly or
     ///     through others. That is what keeps it from starting too early.
@@ -159,19 +163,22 @@ extension JobContext {
     public func enqueue(
         _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false
     ) async throws {
-        var identity: JobIdentity?
-        var documents: [JobDocument] = []
-        do {
-            if let next { identity = try Upstream.identity(next) }
-            for job in jobs {
-                documents.append(JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: nil))
+        if jobs.isEmpty { return }
+        try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
+            var identity: JobIdentity?
+            var documents: [JobDocument] = []
+            do {
+                if let next { identity = try Upstream.identity(next) }
+                for job in jobs {
+                    documents.append(JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: nil))
+                }
+            } catch {
+                throw WorkflowError.invalid("no job was enqueued: \(error)")
             }
-        } catch {
-            throw WorkflowError.invalid("no job was enqueued: \(error)")
-        }
-        for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
-            let part = Array(documents[start...].prefix(Self.jobsPerWrite))
-            try await ledger.enqueue(part, after: after, before: identity, always: always, by: self)
+            for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
+                let part = Array(documents[start...].prefix(Self.jobsPerWrite))
+                try await ledger.enqueue(part, after: after, before: identity, always: always, by: self)
+            }
         }
     }
 

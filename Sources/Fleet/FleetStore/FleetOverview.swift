@@ -45,6 +45,9 @@ public struct FleetOverview: Sendable, Equatable {
     public var held = 0
     /// Discarded jobs that are still listed.
     public var discardedJobs = 0
+    /// Jobs whose upstream job has failed, and one of them as `SUBSYSTEM/KEY`.
+    public var blockedJobs = 0
+    public var blockedJob: String?
     /// Live workers, including pull workers.
     public var workers = 0
     /// By subsystem.
@@ -73,6 +76,7 @@ extension FleetStore {
         (overview.scheduledJobs, overview.overdue) = (try number("scheduled_jobs"), try number("overdue"))
         (overview.overdueSeconds, overview.held) = (try row.get("overdue_seconds"), try number("held"))
         (overview.discardedJobs, overview.workers) = (try number("discarded_jobs"), try number("workers"))
+        (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
         (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
         for row in try await pool.execute(SQL.pullOverview, [.int64(Int64(FleetOverview.countMax))]) {
             overview.pulled[try row.get("name", as: String.self)] = try FleetOverview.Pulled(

@@ -10,6 +10,8 @@ public struct FleetState: Sendable, Equatable {
     public let held: Int
     /// Discarded jobs that are still listed.
     public let discardedJobs: Int
+    /// Jobs that wait for other jobs, and how many of them are blocked.
+    public let waitingJobs, blockedJobs: Int
     /// Live workers, including pull workers, and how many processes of the fleet are late to renew their lease.
     public let workers: Int
     public let workersLate: Int
@@ -39,6 +41,7 @@ extension FleetStore {
             scheduledJobs: try number("scheduled_jobs"), overdue: try number("overdue"),
             overdueSeconds: try row.get("overdue_seconds"), held: try number("held"),
             discardedJobs: try number("discarded_jobs"),
+            waitingJobs: try number("waiting_jobs"), blockedJobs: try number("blocked_jobs"),
             workers: try number("workers"), workersLate: try number("workers_late"),
             pullWorkers: try number("pull_workers"), offers: try number("offers"),
             offerSeconds: try row.get("offer_seconds"), stuckOfferSeconds: try row.get("stuck_offer_seconds"),

@@ -223,6 +223,11 @@ enum SQL {
     static let fanOut = statement("fan-out", EmbeddedText.fan_out_sql)
     static let upstreamResults = statement("upstream-results", EmbeddedText.upstream_results_sql)
     static let relatedJobs = statement("related-jobs", EmbeddedText.related_jobs_sql)
+    static let blockedUpstream = statement("blocked-upstream", EmbeddedText.blocked_upstream_sql)
+    static let dependents = statement("dependents", EmbeddedText.dependents_sql)
+    static let deadLetterNote = statement("dead-letter-note", EmbeddedText.dead_letter_note_sql)
+    static let deadLetterDrop = statement("dead-letter-drop", EmbeddedText.dead_letter_drop_sql)
+    static let deadLetterForget = statement("dead-letter-forget", EmbeddedText.dead_letter_forget_sql)
 
     static let instancePut = statement("instance-put", EmbeddedText.instance_put_sql)
     static let instanceRemove = statement("instance-remove", EmbeddedText.instance_remove_sql)

@@ -32,6 +32,8 @@ public struct JobRecord: Sendable {
     public let backoff: String?
     public let isUrgent: Bool
     public let traceparent: String?
+    /// `waiting` or `blocked` if the job waits for other jobs. Its state is then `scheduled`.
+    public let wait: String?
 }
 
 /// A worker, for `gaia status`.
@@ -110,7 +112,7 @@ extension FleetStore {
                 output: try row.get("output"), errors: try row.get("errors"),
                 progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
                 backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
-                traceparent: try row.get("traceparent"))
+                traceparent: try row.get("traceparent"), wait: try row.get("wait"))
         }
     }
 

@@ -13,6 +13,7 @@ extension JobRecord {
         json.member("key", identity.key)
         json.member("type", type)
         json.member("state", state)
+        add("wait", wait)
         json.member("attempt", attempt)
         json.member("max_attempts", attemptsMax)
         json.member("token", token)

@@ -8,15 +8,18 @@ import PostgresClient
 public struct JobSearch: Sendable {
     /// What a search reads.
     public enum Source: String, Sendable {
-        /// The primary key of all jobs, of the listed discarded jobs, or of the jobs that wait for a time.
-        case keys, discarded, scheduled
+        /// The primary key of all jobs, of the listed discarded jobs, of the jobs that wait for a time or for other jobs, or of the
+        /// blocked jobs.
+        case keys, discarded, scheduled, blocked
         /// The job table from its end. New jobs are there, unless they have reused the space of deleted ones.
         case table
     }
 
     public struct Match: Sendable {
         public let identity: JobIdentity
-        public let type, state: String
+        public let type: String
+        /// A ``JobState``; `waiting` or `blocked` for a job that waits for other jobs.
+        public let state: String
         public let attempt: Int
         public let subject: String?
         public let createdAt: String
@@ -38,18 +41,26 @@ public struct JobSearch: Sendable {
     /// The start of the key; a type or a subsystem; the whole subject. Empty for any.
     public let key, type, subject: String
     public let state: JobState?
+    /// Finds only blocked jobs, whatever ``state`` is.
+    public let isBlocked: Bool
 
-    public init(key: String = "", type: String = "", subject: String = "", state: JobState? = nil) {
-        (self.key, self.type, self.subject, self.state) = (key, type, subject, state)
+    public init(
+        key: String = "", type: String = "", subject: String = "", state: JobState? = nil, isBlocked: Bool = false
+    ) {
+        (self.key, self.type, self.subject, self.state, self.isBlocked) = (key, type, subject, state, isBlocked)
     }
 
     public var source: Source {
         if !key.isEmpty { return .keys }
+        if isBlocked { return .blocked }
         return state == .discarded ? .discarded : state == .scheduled || state == .retrying ? .scheduled : .table
     }
 
     fileprivate var filters: [PostgresValue] {
-        [.text(type), .text(subject), .text(state?.rawValue ?? ""), .int64(Int64(Self.jobsMax))]
+        [
+            .text(type), .text(subject), .text(isBlocked ? "blocked" : state?.rawValue ?? ""),
+            .int64(Int64(Self.jobsMax)),
+        ]
     }
 }
 

@@ -32,6 +32,7 @@ public struct Migration: Sendable, Equatable {
         step(16, "memory", EmbeddedText.m0016_memory_sql),
         step(17, "workflows", EmbeddedText.m0017_workflows_sql),
         step(18, "releases", EmbeddedText.m0018_releases_sql),
+        step(19, "failed upstreams", EmbeddedText.m0019_failed_upstreams_sql),
     ]
 
     private static func step(_ version: Int32, _ name: String, _ sql: String) -> Migration {

@@ -24,4 +24,19 @@ extension FleetStore {
             error: state == .succeeded ? nil : try row.get(4))
         return (result, try row.get(5))
     }
+
+    /// What happens to a message in `gaia.dead`.
+    package enum DeadLetterChange: Sendable { case added, dropped, replayed }
+
+    /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you move the messages.
+    package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
+        if jobs.isEmpty { return }
+        let statement =
+            switch change {
+            case .added: SQL.deadLetterNote
+            case .dropped: SQL.deadLetterDrop
+            case .replayed: SQL.deadLetterForget
+            }
+        try await pool.execute(statement, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
+    }
 }

@@ -19,7 +19,7 @@ package struct RelatedJobs: Sendable {
     package let subsystem: String
     /// Nil if the ledger does not have them.
     package let type: String?
-    /// A ``JobState``, `waiting` (for other jobs), or `absent`.
+    /// A ``JobState``, `waiting` (for other jobs), `blocked`, `dead-lettered` or `absent`.
     package let state: String
     package let always: Bool
     package let count: Int
@@ -77,6 +77,18 @@ extension FleetStore {
                 count: row.get("jobs"), examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
         }
         return (groups, try rows.first?.get("total", as: Int.self) ?? 0)
+    }
+
+    /// The nearest blocked job that a job waits for, directly or through others.
+    package func blockedUpstream(of job: JobIdentity) async throws -> JobIdentity? {
+        try await pool.execute(SQL.blockedUpstream, [.text(job.subsystem), .text(job.key)]).first.map {
+            try JobIdentity(subsystem: $0.get(0), key: $0.get(1))
+        }
+    }
+
+    /// The number of jobs that wait for one of these jobs to succeed.
+    package func countDependents(of jobs: [JobIdentity]) async throws -> Int {
+        try await pool.execute(SQL.dependents, [.textArray(jobs.map(\.description))]).only().get(0)
     }
 
     /// Subsystems, keys and upstream jobs, for make-wait.sql and has-dependencies.sql.

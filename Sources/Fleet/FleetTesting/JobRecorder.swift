@@ -18,7 +18,8 @@ public struct JobRecorder: Sendable {
     private let transport: RecordingTransport
 
     /// - Parameters:
-    ///   - runner: runs a job when your code first waits for its result. The time limit of that wait and the job's delay are ignored.
+    ///   - runner: runs a job when your code first waits for its result, after the jobs in its `after`. The time limit of that wait and
+    ///     the job's delay are ignored. If the job would be blocked or stay waiting, the wait ends at once with `timedOut`.
     ///   - middleware: the same as for your real client.
     public init(runner: JobRunner = JobRunner([]), middleware: [any JobMiddleware] = []) {
         transport = RecordingTransport(runner)
@@ -41,7 +42,7 @@ private final class RecordingTransport: JobTransport {
         var jobs: [JobDocument] = []
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
-        var runs: [JobIdentity: Task<[UInt8], any Error>] = [:]
+        var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
     }
 
     private let runner: JobRunner
@@ -67,7 +68,7 @@ private final class RecordingTransport: JobTransport {
                         message: "the key already belongs to a job with another type or payload; use a new key")
                 }
             }
-            return { _ in try await self.result(of: first.job) }
+            return { _ in try await self.result(of: first)?.document }
         }
     }
 
@@ -81,13 +82,42 @@ private final class RecordingTransport: JobTransport {
         }
     }
 
-    private func result(of job: Job) async throws -> [UInt8] {
-        let run = state.withLock { state -> Task<[UInt8], any Error> in
+    /// Runs the job's upstream jobs, and then the job.
+    ///
+    /// - Parameter downstream: the jobs that led here.
+    /// - Returns: nil if the job would wait: an upstream job was not sent, or blocks it.
+    private func result(of document: JobDocument, downstream: Set<JobIdentity> = []) async throws -> JobResult? {
+        let job = document.job
+        if downstream.contains(job.identity) {
+            throw FleetClientError.invalid("\(job.identity) would wait for itself; remove the cycle from 'after'")
+        }
+        var results: [UpstreamResult] = []
+        if state.withLock({ $0.runs[job.identity] == nil }) {
+            for upstream in document.after {
+                guard let result = try await result(of: upstream, downstream: downstream.union([job.identity])),
+                    result.state == .succeeded || upstream.always
+                else { return nil }
+                results.append(result)
+            }
+        }
+        let run = state.withLock { [results] state -> Task<JobResult, any Error> in
             if let run = state.runs[job.identity] { return run }
-            let run = Task { [runner] in try await runner.run(job).result.document }
+            let run = Task { [runner] in try await runner.run(job, RecordedWorkflows(upstream: results)).result }
             state.runs[job.identity] = run
             return run
         }
         return try await run.value
+    }
+
+    private func result(of upstream: Upstream, downstream: Set<JobIdentity>) async throws -> UpstreamResult? {
+        let job = try Upstream.identity(upstream.job)
+        guard let document = state.withLock({ $0.byIdentity[job] }) else { return nil }
+        do {
+            return try await result(of: document, downstream: downstream).map {
+                UpstreamResult(job: job, state: $0.state, output: $0.output.map(RawJSON.init(unchecked:)))
+            }
+        } catch FleetClientError.rejected {
+            return UpstreamResult(job: job, state: .discarded, output: nil)
+        }
     }
 }

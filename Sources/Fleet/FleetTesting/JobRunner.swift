@@ -23,34 +23,37 @@ public struct JobRunner: Sendable {
     private let timeout: Duration?
     private let locks: any JobLocks
     private let limits: any JobLimits
-    private let workflows: (any JobWorkflows)?
 
     /// - Parameters:
     ///   - definitions: the same as for your worker, with their middleware.
     ///   - timeout: replaces the timeout of all types. Handlers run in real time, so use it to test a timeout without waiting.
     ///   - locks: the locks that handlers take.
     ///   - limits: the limits that handlers use. The default limits nothing.
-    ///   - workflows: for handlers that enqueue jobs or read the results of upstream jobs.
     public init(
         _ definitions: [JobDefinition], timeout: Duration? = nil, locks: any JobLocks = InMemoryLocks(),
-        limits: any JobLimits = InMemoryLimits(), workflows: (any JobWorkflows)? = nil
+        limits: any JobLimits = InMemoryLimits()
     ) {
-        self.workflows = workflows
         (self.definitions, self.timeout, self.locks, self.limits) = (definitions, timeout, locks, limits)
     }
 
     /// Runs a job until it has ended. A job that fails is not an error here: look at ``JobRun/state``.
     ///
+    /// - Parameter upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`.
     public func run<Parameters: JobParameters>(
-        _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions()
+        _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
+        upstream: [UpstreamResult] = []
     ) async throws -> JobRun<Parameters> {
         let job = try options.document(try options.job(parameters, key: key, producer: nil)).job
-        let (attempts, progress, result) = try await run(job)
-        return JobRun(state: result.state, attempts: attempts, progress: progress, result: result)
+        let workflows = RecordedWorkflows(upstream: upstream)
+        let (attempts, progress, result) = try await run(job, workflows)
+        return JobRun(
+            state: result.state, attempts: attempts, progress: progress, enqueued: workflows.enqueued, result: result)
     }
 
-    func run(_ job: Job) async throws -> (attempts: [Settlement], progress: [JobProgress], result: JobResult) {
+    func run(_ job: Job, _ workflows: RecordedWorkflows) async throws -> (
+        attempts: [Settlement], progress: [JobProgress], result: JobResult
+    ) {
         let (definition, prepared) = try prepare(job)
         let policy = definition.retry.applied(to: job, ageMax: RetryPolicy.ageDefault)
         let progress = Shared<[JobProgress]>([])
@@ -144,6 +147,8 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     public let attempts: [Settlement]
     /// All progress that the handler reported.
     public let progress: [JobProgress]
+    /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
+    public let enqueued: [EnqueuedJob]
     let result: JobResult
 
     /// The error that ended the job; nil if it succeeded.

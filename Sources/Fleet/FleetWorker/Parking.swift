@@ -22,7 +22,7 @@ extension Worker {
             let parked = ParkedMessage(delivery, now: WallClock.milliseconds),
             let limit = try await parkingLimit(of: parked.type, payload: delivery.body)
         else { return try await refuse(refusal) }
-        guard parked.age < limit else {
+        if parked.age >= limit, try await !Pauses(store.pauses().map(\.scope)).isPaused(type: parked.type) {
             let why = "no worker of another release took it within \(limit.components.seconds) s: \(rejection)"
             return try await refuse(RejectedDelivery(delivery, Rejection(rejection.reason, why)))
         }
@@ -44,15 +44,16 @@ extension Worker {
         let own = definitions[type.name]
         let others = try await store.otherHandlers(of: type, than: own, release: configuration.release)
         if others.isEmpty { return nil }
-        if own == nil {
-            // A worker that has the handler will get the job, but it may be busy, or be one among many.
-            return others.contains { $0.isLive }
-                ? max(configuration.park, configuration.retryAgeMax) : configuration.park
-        }
+        // A live worker that can run the job will get it, but it may be busy, or be one among many.
+        let untilTaken = max(configuration.park, configuration.retryAgeMax)
+        guard let own else { return others.contains { $0.isLive } ? untilTaken : configuration.park }
         // What cannot be read here proves nothing, so the other release decides.
         guard let value = try? JSONValue(payload) else { return configuration.park }
-        let mayFit = others.contains { other in (try? JSONValue(Array(other.schema.utf8)))?.admits(value) ?? true }
-        return mayFit ? configuration.park : nil
+        func admits(_ schema: String) -> Bool { (try? JSONValue(Array(schema.utf8)))?.admits(value) ?? true }
+        let fitting = others.filter { admits($0.schema) }
+        if fitting.isEmpty { return nil }
+        // If the worker's own schema allows the payload too, the other release may reject it for the same reason.
+        return fitting.contains { $0.isLive } && !admits(JobTypeRecord(own).schema) ? untilTaken : configuration.park
     }
 }
 

@@ -114,6 +114,9 @@ extension Worker {
     func refuse(_ refusal: RejectedDelivery) async throws -> Publication {
         if let ended = try await end(refusal) { return ended }
         let (delivery, rejection) = (refusal.delivery, refusal.rejection)
+        if rejection.reason != .conflict, let job = DeadLetter(delivery).identity {
+            try await store.noteDeadLetters(.added, of: [job])
+        }
         counters.count { $0.rejected += 1 }
         let name = delivery.properties.messageID ?? "without message_id"
         logger.notice(

@@ -75,12 +75,22 @@ public struct ChaosReport: Sendable {
                 name: "jobs lost with their deleted queue",
                 value: acknowledged.subtracting(evidence.ledger.keys).count),
         ]
-        for state in states.keys.sorted() { counts.append(Count(name: "jobs \(state)", value: states[state] ?? 0)) }
+        for (state, count) in states.sorted(by: { $0.key < $1.key }) {
+            counts.append(
+                Count(
+                    name: state == "scheduled" ? "jobs that wait for failed or absent jobs" : "jobs \(state)",
+                    value: count))
+        }
         let pulled = Set(evidence.workload.items.filter(\.kind.isPulled).map(\.key))
         let returned = evidence.transitions.filter { $0.oldState == "running" && $0.newState == "queued" }
         counts += [
             Count(name: "pull jobs and tasks confirmed", value: pulled.intersection(acknowledged).count),
             Count(name: "pull jobs and tasks offered again", value: returned.count { pulled.contains($0.key) }),
+            Count(
+                name: "jobs that ran after upstream jobs",
+                value: evidence.workload.items.count {
+                    !$0.after.isEmpty && evidence.ledger[$0.key]?.state == "succeeded"
+                }),
             Count(name: "effects accepted", value: effects.count),
             Count(name: "effects repeated by a later claim", value: effects.count - Set(effects.map(\.key)).count),
             Count(

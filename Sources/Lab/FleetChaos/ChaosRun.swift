@@ -187,7 +187,10 @@ public struct ChaosRun: Sendable {
                 databaseURL: { url.replacing(":\(databasePort)/", with: ":\($0)/") }, logs: logs, clock: clock)
         }
         var workers: [Supervisor] = []
-        for number in 1...options.workers { workers.append(try await supervisor("worker-\(number)", program.worker)) }
+        for number in 1...options.workers {
+            let release = number == 1 && options.workers > 1 ? ["--old-release"] : []
+            workers.append(try await supervisor("worker-\(number)", program.worker + release))
+        }
         var dispatchers: [Supervisor] = []
         for number in 1...options.dispatchers {
             dispatchers.append(try await supervisor("dispatcher-\(number)", program.dispatcher))
@@ -294,7 +297,7 @@ public struct ChaosRun: Sendable {
         }
         defer { watching.cancel() }
         func check(after failure: ChaosError?) async throws -> ChaosReport {
-            let isSettled = try await settle(producers.journal, observer)
+            let isSettled = try await settle(workload, producers.journal, observer)
             let evidence = Evidence(
                 workload: workload, journal: producers.journal.entries, effects: target.effects,
                 results: observer.results.byKey, ledger: try await observer.ledger(),
@@ -358,10 +361,10 @@ public struct ChaosRun: Sendable {
         }
     }
 
-    /// Waits until every confirmed job has ended and has a result.
+    /// Waits until every confirmed job has ended and has a result, or must wait for ever.
     ///
     /// - Returns: whether that happened within the limit.
-    private func settle(_ journal: Producers.Journal, _ observer: Observer) async throws -> Bool {
+    private func settle(_ workload: Workload, _ journal: Producers.Journal, _ observer: Observer) async throws -> Bool {
         let wanted = Set(journal.entries.filter { $0.outcome == .ok }.map(\.key))
         let deadline = ContinuousClock.now + options.settleLimit
         var quietSince: ContinuousClock.Instant?
@@ -371,16 +374,23 @@ public struct ChaosRun: Sendable {
                 try await replayUnroutable(observer)
                 quietSince = nil
             }
-            let states = try await observer.states()
+            var states = try await observer.states()
+            states["waiting"] = nil
             let open = states.filter { !Observer.Transition.ends.contains($0.key) }.values.reduce(0, +)
             let ended = states.values.reduce(0, +) - open
             let left = try await leftInQueues(observer)
             if open == 0, left == 0, unroutable == 0, observer.results.keys >= ended {
-                if wanted.isSubset(of: try await observer.ledger().keys) { return true }
+                let ledger = try await observer.ledger()
+                let isAtRest = workload.items.allSatisfy { item in
+                    guard let state = ledger[item.key]?.state else { return true }
+                    if Observer.Transition.ends.contains(state) { return observer.results.has(item.key) }
+                    return workload.fate(of: item) { ledger[$0]?.state } == .waits
+                }
+                if isAtRest, wanted.isSubset(of: ledger.keys) { return true }
                 // Missing jobs are either lost with their queue or still on their way. Wait a while to find out.
                 let since = quietSince ?? .now
                 quietSince = since
-                if hasLostQueue, ContinuousClock.now - since > Self.quiet { return true }
+                if isAtRest, hasLostQueue, ContinuousClock.now - since > Self.quiet { return true }
             } else {
                 quietSince = nil
             }
@@ -405,7 +415,8 @@ public struct ChaosRun: Sendable {
 
     private func leftInQueues(_ observer: Observer) async throws -> Int {
         var left = 0
-        for queue in Observer.subsystems.flatMap({ [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }) {
+        let queues = Observer.subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
+        for queue in queues + [FleetBroker.parkedQueue] {
             left += try await observer.waiting(in: queue) ?? 0
         }
         return left

@@ -20,7 +20,10 @@ public struct ChaosSubsystem: Sendable {
     private static let retry = RetryPolicy(
         backoff: .exponentialFullJitter(base: .milliseconds(100), cap: .seconds(1)), attemptsMax: 20)
 
-    public var definitions: [JobDefinition] { [effect, lock, once, failing, poison] }
+    /// - Parameter isOldRelease: leaves out one type, so that the worker parks its jobs.
+    public func definitions(isOldRelease: Bool) -> [JobDefinition] {
+        [effect, parent, lock, once, failing, poison] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
+    }
 
     private var effect: JobDefinition {
         JobDefinition(EffectWork.self, retry: Self.retry) { (work: EffectWork, context: JobContext) -> Int in
@@ -30,6 +33,20 @@ public struct ChaosSubsystem: Sendable {
                 throw JobFailure(.transient, code: "chaos", message: "fails on purpose")
             }
             return context.attempt
+        }
+    }
+
+    private var parent: JobDefinition {
+        JobDefinition(ParentWork.self, retry: Self.retry) { (work: ParentWork, context: JobContext) -> Void in
+            try await report(.effect, work.nonce, context)
+            var jobs = try work.children.map { try Job(EffectWork(ms: 50, failures: 0, nonce: "first"), key: $0) }
+            let last = jobs.removeLast()
+            try await context.enqueue([last], after: [Upstream(context.identity)])
+            // One by one, so that children end, and faults happen, while others are still missing.
+            for job in jobs {
+                try await context.enqueue([job], before: "\(last.identity)")
+                try await Task.sleep(for: .milliseconds(200))
+            }
         }
     }
 

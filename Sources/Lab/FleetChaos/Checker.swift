@@ -43,13 +43,23 @@ struct Checker: Sendable {
     private let transitions: [String: [Observer.Transition]]
     private let effects: [String: [Effect]]
     private let acknowledged: Set<String>
+    /// The jobs of handlers that have run.
+    private let possibleChildren: Set<String>
 
     init(_ evidence: Evidence) {
         self.evidence = evidence
         byKey = Dictionary(uniqueKeysWithValues: evidence.workload.items.map { ($0.key, $0) })
         transitions = Dictionary(grouping: evidence.transitions, by: \.key)
         effects = Dictionary(grouping: evidence.effects, by: \.key)
-        acknowledged = Set(evidence.journal.filter { $0.outcome == .ok }.map(\.key))
+        func children(_ isIncluded: (Observer.LedgerRow) -> Bool) -> Set<String> {
+            let items = evidence.workload.items.filter { item in
+                item.parent.flatMap { evidence.ledger[evidence.workload[$0].key] }.map(isIncluded) ?? false
+            }
+            return Set(items.map(\.key))
+        }
+        acknowledged = children { $0.state == "succeeded" }.union(
+            evidence.journal.filter { $0.outcome == .ok }.map(\.key))
+        possibleChildren = children { $0.token > 0 }
     }
 
     /// Checks all guarantees. The names are those in docs/reliability.md.
@@ -71,12 +81,13 @@ struct Checker: Sendable {
             ("transactions do not deadlock", deadlocks()),
             ("tasks with overlapping paths never run at once", overlappingTasks()),
             ("live events arrive once and in order", liveEvents()),
+            ("jobs start after their upstream jobs", workflowOrder()),
         ].flatMap { name, found in
             found.map { Violation(invariant: name, text: $0.text, keys: $0.keys) }
         }
     }
 
-    static let invariants = 23
+    static let invariants = 24
 
     typealias Finding = (text: String, keys: [String])
 
@@ -100,10 +111,14 @@ struct Checker: Sendable {
             && evidence.ledger[key] == nil
     }
 
+    private func fate(_ key: String) -> Workload.Fate? {
+        byKey[key].map { item in evidence.workload.fate(of: item) { evidence.ledger[$0]?.state } }
+    }
+
     private func everyJobEnds() -> [Finding] {
         let open = acknowledged.filter { key in
             guard let row = evidence.ledger[key] else { return !wasLostWithQueue(key) }
-            return !Observer.Transition.ends.contains(row.state)
+            return !Observer.Transition.ends.contains(row.state) && fate(key) != .waits
         }
         return finding(open) { "\($0) confirmed jobs have not ended" }
     }
@@ -120,7 +135,7 @@ struct Checker: Sendable {
     /// The final states that are correct for a kind of job.
     private static func expectedStates(_ kind: Workload.Kind) -> Set<String> {
         switch kind {
-        case .effect, .lock, .pulled, .task: ["succeeded"]
+        case .effect, .lock, .pulled, .task, .novel, .parent: ["succeeded"]
         case .once: ["succeeded", "indeterminate"]
         case .failing: ["discarded"]
         case .poison, .flawed: ["discarded"]
@@ -149,6 +164,7 @@ struct Checker: Sendable {
     private func endsAsItShould() -> [Finding] {
         let wrong = evidence.ledger.filter { key, row in
             guard let item = byKey[key], Observer.Transition.ends.contains(row.state) else { return false }
+            if fate(key) == .isCancelled { return row.state != "cancelled" }
             return !Self.expectedStates(item.kind).contains(row.state) && !isTakenForPoison(key)
         }.keys
         return finding(wrong) { "\($0) jobs ended in the wrong state" }
@@ -183,8 +199,9 @@ struct Checker: Sendable {
     }
 
     private func onlyEnqueuedJobsRun() -> [Finding] {
-        let known = Set(evidence.journal.map(\.key))
-        let possible = Set(evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }.map(\.key))
+        let known = possibleChildren.union(evidence.journal.map(\.key))
+        let possible = possibleChildren.union(
+            evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }.map(\.key))
         let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known)
         let refused = Set(effects.keys).union(evidence.ledger.keys).intersection(known).subtracting(possible)
         return finding(unknown) { "\($0) jobs were never enqueued" }
@@ -273,6 +290,18 @@ struct Checker: Sendable {
         return finding(overlapping) { "\($0) tasks ran at the same time as a task with an overlapping path" }
     }
 
+    /// Uses the order of the records too. The leader can release a job only after the commits that ended its upstream jobs.
+    private func workflowOrder() -> [Finding] {
+        var ends: [String: String] = [:]
+        var early: Set<String> = []
+        for line in evidence.transitions {
+            if line.isEnd { ends[line.key] = line.newState }
+            guard ["queued", "running"].contains(line.newState), let item = byKey[line.key] else { continue }
+            if evidence.workload.fate(of: item, state: { ends[$0] }) != .runs { early.insert(line.key) }
+        }
+        return finding(early) { "\($0) jobs started before their upstream jobs had ended as they must" }
+    }
+
     private func staleLeaders() -> [Finding] {
         evidence.staleWrites.prefix(5).map {
             ("\($0.application) wrote (\($0.what)) while \($0.leader) was the leader", [])
@@ -343,7 +372,8 @@ struct Checker: Sendable {
             let name = record.evidence.split(separator: " ").first.map(String.init) ?? ""
             let rows = Set(evidence.workerNames.filter { $0.value == name }.keys)
             let at = evidence.epoch + record.began.inSeconds
-            return transitions.values.compactMap { lines in
+            // A parked job comes back only after a pause.
+            return transitions.filter { byKey[$0.key]?.kind != .novel }.values.compactMap { lines in
                 guard let last = lines.last(where: { $0.at <= at + 0.05 }), last.newState == "running",
                     let worker = last.worker, rows.contains(worker), let next = lines.first(where: { $0.at > last.at }),
                     next.at > at

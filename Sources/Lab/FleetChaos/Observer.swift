@@ -52,6 +52,7 @@ struct Observer: Sendable {
         private let seen = Mutex<[String: [String: Int]]>([:])
         var byKey: [String: [String: Int]] { seen.withLock { $0 } }
         var keys: Int { seen.withLock { $0.count } }
+        func has(_ key: String) -> Bool { seen.withLock { $0[key] != nil } }
 
         func add(_ batch: [AMQPDelivery]) {
             seen.withLock { seen in
@@ -97,10 +98,12 @@ struct Observer: Sendable {
         try await ask("select extract(epoch from clock_timestamp())::float8").single().get(0)
     }
 
-    /// The number of jobs in each state.
+    /// The number of jobs in each state. Those that wait for other jobs count as `waiting`.
     func states() async throws -> [String: Int] {
         var counts: [String: Int] = [:]
-        for row in try await ask("select state, count(*) from gaia.job group by state") {
+        let sql =
+            "select case when not_before = gaia.never() then 'waiting' else state end, count(*) from gaia.job group by 1"
+        for row in try await ask(sql) {
             counts[try row.get(0)] = Int(try row.get(1, as: Int64.self))
         }
         return counts

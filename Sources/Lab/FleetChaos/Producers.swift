@@ -55,7 +55,9 @@ struct Producers: Sendable {
     private static let enqueue = PostgresStatement(
         name: "chaos-enqueue",
         sql: """
-            select gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond', urgent => $5)
+            select case when $6 = '[]'
+                then gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond', urgent => $5)
+                else gaia.enqueue_after($6::text::jsonb, $1, $2::text::jsonb, $3, $4 * interval '1 millisecond', urgent => $5) end
             """)
 
     private static let cancel = PostgresStatement(name: "chaos-cancel", sql: "select gaia.cancel($1, $2, 'chaos')")
@@ -93,8 +95,9 @@ struct Producers: Sendable {
         _ lane: Int, _ span: Duration, _ delay: @Sendable () -> Duration, _ producer: JobProducer,
         _ pool: PostgresPool
     ) async throws {
-        for item in workload.items where item.index % Self.lanes == lane {
-            let due = span * (Double(item.index) / Double(workload.items.count))
+        let items = workload.items.prefix { $0.route != .handler }
+        for item in items where item.index % Self.lanes == lane {
+            let due = span * (Double(item.index) / Double(items.count))
             // The delay can grow during the sleep.
             while clock.now < due + delay() { try await Task.sleep(until: clock.instant(due + delay())) }
             let isIn = try await enqueueUntilKnown(item, producer, pool)
@@ -130,7 +133,7 @@ struct Producers: Sendable {
         let (outcome, why): (JournalEntry.Outcome, String) =
             switch item.route {
             case .broker: await publish(job, producer)
-            case .sql, .sqlLater: await insert(job, item, pool)
+            case .sql, .sqlLater, .handler: try await insert(job, item, pool)
             }
         journal.add(
             JournalEntry(
@@ -150,10 +153,12 @@ struct Producers: Sendable {
 
     private func insert(
         _ job: Job, _ item: Workload.Item, _ pool: PostgresPool
-    ) async -> (JournalEntry.Outcome, String) {
+    ) async throws -> (JournalEntry.Outcome, String) {
+        let after = try item.after.map { Upstream(try workload[$0.index].job().identity, always: $0.always) }
         let parameters: [PostgresValue] = [
             .text(job.type.description), .text(String(decoding: job.payload, as: UTF8.self)), .text(job.key),
             .int64(item.route == .sqlLater ? Int64(200 + item.index % 1_800) : 0), .bool(job.isUrgent),
+            .text(after.document),
         ]
         do {
             try await pool.withTransaction { session in

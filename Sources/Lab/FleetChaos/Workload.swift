@@ -21,6 +21,10 @@ struct Workload: Sendable {
         case pulled
         /// Like `pulled`, but it is a session task, with a lesson and a path that other tasks want too.
         case task
+        /// Like `effect`, but the first worker is of an old release without its type, and parks it.
+        case novel
+        /// Has an effect, and enqueues three jobs and a last one that waits for them.
+        case parent
 
         var isPulled: Bool { self == .pulled || self == .task }
     }
@@ -28,7 +32,18 @@ struct Workload: Sendable {
     enum Route: String, Sendable, Codable {
         case broker, sql
         case sqlLater = "sql-later"
+        /// The handler of its ``Item/parent`` enqueues it.
+        case handler
     }
+
+    /// An entry of `after`.
+    struct Link: Sendable {
+        let index: Int
+        let always: Bool
+    }
+
+    /// What must become of a job, given the states of its upstream jobs.
+    enum Fate { case runs, isCancelled, waits }
 
     struct Item: Sendable {
         let index: Int
@@ -48,6 +63,12 @@ struct Workload: Sendable {
         /// The number of attempts that fail first.
         let failures: Int
         let lock: String
+        /// The jobs that it waits for.
+        var after: [Link] = []
+        /// The index of the job whose handler enqueues it.
+        var parent: Int?
+        /// For a parent: the ``wireKey`` of each job that it enqueues.
+        var children: [String] = []
 
         /// For a task: a directory, or one of two files in it.
         var path: String { lock + ["", "/a", "/b"][index % 3] }
@@ -85,6 +106,11 @@ struct Workload: Sendable {
             switch kind {
             case .effect, .cancelled:
                 try Job(EffectWork(ms: milliseconds, failures: failures, nonce: nonce), key: key)
+            case .novel:
+                Job(
+                    type: Workload.novelType, key: key,
+                    payload: try Job(EffectWork(ms: milliseconds, failures: failures, nonce: nonce), key: key).payload)
+            case .parent: try Job(ParentWork(children: children, nonce: nonce), key: key)
             case .lock: try Job(LockWork(ms: milliseconds, lock: lock, nonce: nonce), key: key)
             case .once: try Job(OnceWork(ms: milliseconds, nonce: nonce), key: key)
             case .failing: try Job(FailingWork(nonce: nonce), key: key)
@@ -101,7 +127,20 @@ struct Workload: Sendable {
         }
     }
 
-    let items: [Item]
+    /// In the order of their indexes, which start at 1. The jobs of handlers come last.
+    private(set) var items: [Item]
+
+    subscript(index: Int) -> Item { items[index - 1] }
+
+    /// - Parameter state: the state of the job with a ``Item/key``; nil if the ledger does not have it.
+    func fate(of item: Item, state: (String) -> String?) -> Fate {
+        let upstream = item.after.map { (always: $0.always, state: state(self[$0.index].key) ?? "") }
+        if upstream.contains(where: { !$0.always && $0.state == "cancelled" }) { return .isCancelled }
+        let areMet = upstream.allSatisfy {
+            $0.always ? Observer.Transition.ends.contains($0.state) : $0.state == "succeeded"
+        }
+        return areMet ? .runs : .waits
+    }
 
     /// The ``Item/key`` for a ``Item/wireKey``. Any other text is returned as it is.
     static func key(ofWireKey text: String) -> String {
@@ -118,6 +157,7 @@ struct Workload: Sendable {
     /// The number of locks that the jobs share.
     static let locks = 7
     static let pulledType: JobType = "pulled.effect.v1"
+    static let novelType: JobType = "chaos.effect.v2"
 
     init(seed: UInt64, jobs: Int, hasPoison: Bool = true) {
         var random = SplitMix64(seed: seed).split("jobs")
@@ -134,6 +174,8 @@ struct Workload: Sendable {
                 case 210..<220: .flawed
                 case 220..<290: .pulled
                 case 290..<380: .task
+                case 380..<430: .novel
+                case 430..<450: .parent
                 default: .effect
                 }
             let drawn: Route = chance(80) ? .broker : chance(60) ? .sql : .sqlLater
@@ -151,6 +193,40 @@ struct Workload: Sendable {
                 failures: chance(6) ? Int.random(in: 1...2, using: &random) : 0,
                 lock: "lock-\(Int.random(in: 1...Self.locks, using: &random))")
         }
+        addLinks(seed: seed)
+        for parent in items where parent.kind == .parent { addChildren(to: parent) }
+    }
+
+    /// Lets most `effect` jobs from SQL wait for jobs that are enqueued a little before or after them. There is no cycle, because a
+    /// later job is named only if it cannot wait itself.
+    private mutating func addLinks(seed: UInt64) {
+        var random = SplitMix64(seed: seed).split("links")
+        func canWait(_ item: Item) -> Bool { item.kind == .effect && item.route != .broker }
+        var previous: Int?
+        for item in items where canWait(item) && Int.random(in: 0..<4, using: &random) > 0 {
+            var near = Set((0..<3).map { _ in item.index + Int.random(in: -30...30, using: &random) })
+            // Some chains.
+            if let previous, Bool.random(using: &random) { near.insert(previous) }
+            for index in near.sorted()
+            where (1...items.count).contains(index) && (index < item.index || !canWait(self[index])) {
+                items[item.index - 1].after.append(Link(index: index, always: Bool.random(using: &random)))
+            }
+            previous = item.index
+        }
+    }
+
+    private mutating func addChildren(to parent: Item) {
+        let first = items.count + 1
+        for index in first...first + 3 {
+            var child = Item(
+                index: index, kind: .effect, route: .handler, repeats: 0, hasConflict: false, givesUp: false,
+                isRolledBack: false, isUrgent: false, milliseconds: 0, failures: 0, lock: "", parent: parent.index)
+            if index == first + 3 {
+                child.after = ([parent.index] + Array(first..<index)).map { Link(index: $0, always: false) }
+            }
+            items.append(child)
+            items[parent.index - 1].children.append(child.wireKey)
+        }
     }
 }
 
@@ -159,6 +235,13 @@ struct Workload: Sendable {
 struct EffectWork: JobParameters {
     static let type: JobType = "chaos.effect.v1"
     let ms, failures: Int
+    let nonce: String
+}
+
+struct ParentWork: JobParameters {
+    static let type: JobType = "chaos.parent.v1"
+    /// The keys of the jobs to enqueue. The last one waits for the others.
+    let children: [String]
     let nonce: String
 }
 

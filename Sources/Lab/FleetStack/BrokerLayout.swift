@@ -257,7 +257,7 @@ struct BrokerLayout: Sendable {
                 // By default, schedulers are bound to cores, which helps only on a dedicated machine, and sleep at once. On
                 // virtual machines, each file read at boot would then cost a wake-up.
                 "RABBITMQ_SERVER_ERL_ARGS": "+sbwt very_short +sbwtdcpu none +sbwtdio very_short",
-                "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": Self.loopbackOnly + connectOptions,
+                "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": Self.loopbackOnly + Self.deadLetterRetry + connectOptions,
                 "RABBITMQ_CTL_ERL_ARGS": Self.loopbackOnly,
                 // Any free port. The default range is small, and many commands at the same time would use it up.
                 "RABBITMQ_CTL_DIST_PORT_MIN": "0",
@@ -278,5 +278,7 @@ struct BrokerLayout: Sendable {
         return " -kernel inet_dist_connect_options [{ip,{\(source.replacing(".", with: ","))}}]"
     }
 
+    /// As in configs/rabbitmq/advanced.config.
+    private static let deadLetterRetry = " -rabbit dead_letter_worker_publisher_confirm_timeout 10000"
     private static let loopbackOnly = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"
 }

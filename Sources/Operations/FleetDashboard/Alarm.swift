@@ -301,6 +301,14 @@ struct AlarmRules {
             let whose = failing.isEmpty ? "" : " (\(failing.joined(separator: ", ")))"
             alarms.append(Alarm(.warning, "\(what)\(whose).", "to see the causes: gaia dead list"))
         }
+        if let example = ledger.overview.blockedJob {
+            let count = ledger.overview.blockedJobs
+            let what = count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are"
+            alarms.append(
+                Alarm(
+                    .warning, "\(what) blocked, because an upstream job has failed.",
+                    "to see why: gaia job explain \(example)"))
+        }
         for pause in ledger.pauses {
             let reason = pause.reason.isEmpty ? "" : ": \(pause.reason)"
             let isFleet = pause.scope == Pauses.fleet

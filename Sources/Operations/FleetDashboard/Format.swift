@@ -2,7 +2,7 @@ import FleetStore
 import Foundation
 
 /// Formats numbers, durations and names for display.
-enum Format {
+package enum Format {
     static let unknown = "–"
 
     static func count(_ number: Int) -> String {
@@ -16,7 +16,7 @@ enum Format {
 
     static func count(_ number: Int?) -> String { number.map(count) ?? unknown }
 
-    static func jobs(_ number: Int) -> String { number == 1 ? "1 job" : "\(count(number)) jobs" }
+    package static func jobs(_ number: Int) -> String { number == 1 ? "1 job" : "\(count(number)) jobs" }
 
     /// A count that stops at ``FleetOverview/countMax``.
     static func capped(_ number: Int) -> String {
@@ -71,7 +71,7 @@ enum Format {
     }
 
     /// The first names in order, and the number of the others.
-    static func list(_ names: [String]) -> String {
+    package static func list(_ names: [String]) -> String {
         let names = names.sorted(by: precedes)
         let shown = names.prefix(AlarmThresholds.namesMax).joined(separator: ", ")
         let rest = names.count - AlarmThresholds.namesMax

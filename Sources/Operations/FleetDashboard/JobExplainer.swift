@@ -21,7 +21,11 @@ package struct JobExplanation: Encodable, Sendable {
     }
 
     package var text: PrintableText {
-        (["\(job)", "  \(sentence)"] + timeline.map { "    \($0.at)  \($0.what)" }).joined(separator: "\n")
+        var lines: [PrintableText] = ["\(job)", "  \(sentence)"]
+        if ["waiting-for-jobs", "blocked"].contains(cause) {
+            lines.append("  To see its workflow: gaia job tree \(job)")
+        }
+        return (lines + timeline.map { "    \($0.at)  \($0.what)" }).joined(separator: "\n")
     }
 }
 
@@ -166,37 +170,42 @@ package struct JobExplainer: Sendable {
         let orphan =
             try await store.leader()?.leads == true ? "" : " There is no leader to release it: start gaia dispatcher."
         let open = groups.filter { group in
-            group.state != "succeeded" && !(group.always && JobState(rawValue: group.state)?.isFinal == true)
+            let hasEnded = group.state == "dead-lettered" || JobState(rawValue: group.state)?.isFinal == true
+            return group.state != "succeeded" && !(group.always && hasEnded)
         }
         guard let first = open.first, let example = first.examples.first else {
             return ("due", "The jobs that it waited for have ended; the dispatcher will release it.\(orphan)")
         }
-        let others = first.count > 1 ? " (and \(Format.count(first.count - 1)) more)" : ""
-        let tree = " To see all: gaia job tree \(job)"
-        switch first.state {
-        case "discarded":
-            return (
-                "blocked",
-                "It is blocked, because \(example)\(others) failed. To go on: gaia dead replay \(example). "
-                    + "To cancel this job and all others that need it: gaia dead drop \(example).\(orphan)\(tree)"
-            )
+        if let reason = blockage(first) { return ("blocked", "It is blocked, because \(reason)\(orphan)") }
+        if let blocked = try await store.blockedUpstream(of: job),
+            let reason = try await store.related(to: blocked, upstream: true).groups.first.flatMap(blockage)
+        {
+            return ("blocked", "It waits for \(blocked), which is blocked, because \(reason)\(orphan)")
+        }
+        let state =
+            first.state == "absent"
+            ? "not in the ledger: it may be in a queue (see: gaia job explain \(example)). "
+                + "If it does not arrive within a week, this job is cancelled"
+            : first.state
+        let count = Format.count(open.map(\.count).reduce(0, +))
+        return (
+            "waiting-for-jobs", "It waits for \(count) of \(Format.jobs(total)). \(example) is \(state).\(orphan)"
+        )
+    }
+
+    /// Why these upstream jobs block a job, and what an operator can do. Nil if they do not block it.
+    private func blockage(_ group: RelatedJobs) -> String? {
+        guard !group.always, let example = group.examples.first else { return nil }
+        let jobs = "\(example)\(group.count > 1 ? " (and \(Format.count(group.count - 1)) more)" : "")"
+        let drop = "To cancel the jobs that need it: gaia dead drop \(example)."
+        return switch group.state {
+        case "discarded": "\(jobs) failed. To go on: gaia dead replay \(example). \(drop)"
+        case "dead-lettered":
+            "\(jobs) was dead-lettered. To see why: gaia dead show \(example). "
+                + "To go on, replay it or send a corrected job with the same key. \(drop)"
         case "indeterminate":
-            return (
-                "blocked",
-                "It is blocked, because \(example)\(others) is indeterminate. Find out whether that took effect, then: "
-                    + "gaia job resolve \(example).\(orphan)\(tree)"
-            )
-        default:
-            let state =
-                first.state == "absent"
-                ? "not in the ledger: it may be in a queue, or dead-lettered (see: gaia job explain \(example)). "
-                    + "If it does not arrive within a week, this job is cancelled"
-                : first.state
-            let count = Format.count(open.map(\.count).reduce(0, +))
-            return (
-                "waiting-for-jobs",
-                "It waits for \(count) of \(Format.jobs(total)). \(example) is \(state).\(orphan)\(tree)"
-            )
+            "\(jobs) is indeterminate. Find out whether that took effect, then: gaia job resolve \(example)."
+        default: nil
         }
     }
 
@@ -224,7 +233,8 @@ package struct JobExplainer: Sendable {
 
     private func lastError(_ record: JobRecord) -> String {
         guard let error = errors(record).last else { return "the reason is not known" }
-        return "\(error["code"] ?? ""), \(error["message"] ?? "")"
+        let (code, message) = (error["code"] ?? "", error["message"] ?? "")
+        return code == "cancelled" ? message : "\(code), \(message)"
     }
 
     private func lastKind(_ record: JobRecord) -> String? { errors(record).last?["kind"] }

@@ -30,7 +30,7 @@ struct Greet: JobParameters {
     static let type: JobType = "hello.greet.v1"
     static let schema = JSONSchema.object(
         ["name": .string(description: "the person to greet", lengthMax: 100)], required: ["name"])
-    static let outputSchema = JSONSchema.object(["text": .string()], required: ["text"])
+    static let outputSchema = JSONSchema.inferred(from: Greeting.self)
 
     var name: String
 

@@ -122,7 +122,8 @@ struct DeadCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Remove a group or a key from the list.",
             discussion: """
-                Messages are deleted. Jobs stay in the ledger as discarded. Exit status 66 if there is no such group or key.
+                Messages are deleted. Jobs stay in the ledger as discarded. Jobs that wait for them to succeed are cancelled. \
+                Exit status 66 if there is no such group or key.
                 """)
 
         @OptionGroup var settings: SettingsOptions

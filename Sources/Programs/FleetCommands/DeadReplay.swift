@@ -181,16 +181,24 @@ extension DeadSession {
     private func publish(
         _ found: ArraySlice<(message: DeadLetter, group: String)>, _ publisher: AMQPPublisher
     ) async throws -> Int {
+        try await store.noteDeadLetters(.replayed, of: found.compactMap(\.message.identity))
         let outcomes = await publisher.publish(found.compactMap(\.message.original))
         for ((message, _), outcome) in zip(found, outcomes) where outcome == .confirmed {
             try await broker.acknowledge(message.delivery.tag)
         }
         let failed = outcomes.filter { $0 != .confirmed }
         if let failure = failed.first {
+            let left = zip(found, outcomes).filter { $1 != .confirmed }.compactMap(\.0.message.identity)
+            try await store.noteDeadLetters(.added, of: left)
+            let reason =
+                switch EnqueueOutcome(failure) {
+                case .failed(let text), .unknown(let text): text
+                case .queued: ""
+                }
             throw ProcessFailure(
                 .workFailed,
-                "\(failed.count) of \(outcomes.count) messages could not be published and stay in their queue: "
-                    + "\(EnqueueOutcome(failure))")
+                "\(failed.count) of \(outcomes.count) messages could not be published and stay in their queue: \(reason)"
+            )
         }
         return outcomes.count
     }

@@ -109,11 +109,12 @@ struct DeadSession: Sendable {
     }
 
     /// - Parameter time: returns only jobs that were discarded before it.
-    func jobs(_ target: DeadTarget, before time: PostgresTimestamp? = nil, atMost limit: Int) async throws
+    func jobs(_ target: DeadTarget, before time: PostgresTimestamp? = nil, atMost limit: Int, withPayloads: Bool = true)
+        async throws
         -> [DiscardedJob]
     {
         for selection in selections(target) {
-            let jobs = try await store.discardedJobs(selection, before: time, atMost: limit)
+            let jobs = try await store.discardedJobs(selection, before: time, atMost: limit, withPayloads: withPayloads)
             if !jobs.isEmpty { return jobs }
         }
         return []
@@ -151,22 +152,28 @@ struct DeadSession: Sendable {
     // MARK: Dropping
 
     func drop(_ target: DeadTarget, isConfirmed: Bool) async throws {
-        let known = try await jobs(target, atMost: 1)
-        if known.isEmpty {
-            let found = try await found(target)
-            guard isConfirmed else {
-                return Terminal.print("this would delete \(found.count) messages; to do it, add --yes")
-            }
-            for (message, _) in found { try await broker.acknowledge(message.delivery.tag) }
-            return Terminal.print("\(Terminal.grouped(found.count)) messages deleted")
-        }
+        let jobs = try await jobs(target, atMost: 100_000, withPayloads: false).map(\.identity)
+        let messages = jobs.isEmpty ? try await found(target).map(\.message) : []
+        let ofMessages = messages.compactMap(\.identity)
+        // If the ledger has a job with the key of a message, others wait for that job.
+        let replaced = try await store.states(of: ofMessages)
+        let dependents = try await store.countDependents(of: jobs + ofMessages.filter { replaced[$0] == nil })
+        let cancelled = dependents == 0 ? nil : Format.jobs(dependents)
+        let messageCount = messages.count == 1 ? "1 message" : "\(Terminal.grouped(messages.count)) messages"
         guard isConfirmed else {
-            let count = try await jobs(target, atMost: 100_000).count
-            return Terminal.print(
-                "this would remove \(Terminal.grouped(count)) jobs from the list; to do it, add --yes")
+            let what = jobs.isEmpty ? "delete \(messageCount)" : "remove \(Format.jobs(jobs.count)) from the list"
+            let others = cancelled.map { ", and cancel \($0) downstream" } ?? ""
+            return Terminal.print("this would \(what)\(others); to do it, add --yes")
         }
-        var count = 0
-        for selection in selections(target) where count == 0 { count = try await store.dropDiscarded(selection) }
-        Terminal.print("\(Terminal.grouped(count)) jobs removed from the list; they stay in the ledger as discarded")
+        if jobs.isEmpty {
+            try await store.noteDeadLetters(.dropped, of: ofMessages)
+            for message in messages { try await broker.acknowledge(message.delivery.tag) }
+            Terminal.print("\(messageCount) deleted")
+        } else {
+            var count = 0
+            for selection in selections(target) where count == 0 { count = try await store.dropDiscarded(selection) }
+            Terminal.print("\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
+        }
+        if let cancelled { Terminal.print("the dispatcher cancels \(cancelled) downstream") }
     }
 }

@@ -19,7 +19,8 @@ struct EnqueueCommand: AsyncParsableCommand {
 
             Each line of the file is one job:
               {"type": "gaia.noop.v1", "key": "one", "payload": {}, "delay_ms": 5000}
-            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id and subject. A line with \
+            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, and \
+            "after": ["SUBSYSTEM/KEY"] for jobs that must succeed first. A line with \
             "cron": {"every": "30 7 * * mon-fri"} creates a schedule; the key is its name.
 
             The idempotency key makes it safe to repeat a command: if you do not know whether it worked, run it again. \

@@ -69,7 +69,9 @@ private struct JobFinder {
         let deadLetters = try await deadLetters()
         if records.isEmpty {
             if !deadLetters.isEmpty { return deadLetters }
-            return try await waitingUnclaimed() + parked()
+            let parked = try await parked()
+            // An empty queue does not mean that a worker has the job, if it may be parked.
+            return try await waitingUnclaimed(explainsEmptyQueue: parked.isEmpty) + parked
         }
         var explanations: [JobExplanation] = []
         for record in records {
@@ -104,12 +106,12 @@ private struct JobFinder {
         let count = try await session.broker.queueStatus(FleetBroker.parkedQueue)?.messages ?? 0
         guard count > 0 else { return [] }
         let sentence =
-            "It may be parked: \(count) jobs in \(FleetBroker.parkedQueue) wait for a worker of another release. "
+            "It may be parked for a worker of another release: \(FleetBroker.parkedQueue) has \(Format.jobs(count)). "
             + "To see which releases run what: gaia status"
         return [JobExplanation(job: key, cause: "parked", sentence: sentence, timeline: [])]
     }
 
-    private func waitingUnclaimed() async throws -> [JobExplanation] {
+    private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {
         let named = subsystem ?? JobIdentity(key)?.subsystem
         var explanations: [JobExplanation] = []
         let known = try await session.store.knownTypes().subsystems.union(BuiltInSubsystems.subsystems).sorted()
@@ -118,7 +120,7 @@ private struct JobFinder {
                 let waiting =
                     try await session.broker.queueStatus(JobExplainer.queueName(subsystem, isUrgent))?.messages ?? 0
                 // If the user named the subsystem, explain its queue even if it is empty: a worker may have the job.
-                guard waiting > 0 || named != nil && !isUrgent else { continue }
+                guard waiting > 0 || named != nil && !isUrgent && explainsEmptyQueue else { continue }
                 let (cause, sentence) = try await explainer.queue(subsystem, isUrgent: isUrgent)
                 explanations.append(
                     JobExplanation(

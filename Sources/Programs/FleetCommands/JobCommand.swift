@@ -107,7 +107,7 @@ extension JobCommand {
             abstract: "Cancel a job.",
             discussion: """
                 A waiting job never runs. For a running job, the task of its handler is cancelled; most handlers stop within \
-                a second. With --subsystem you can also cancel a job that no worker has claimed yet: it ends when it is \
+                a second. If you name the subsystem, you can also cancel a job that no worker has claimed yet: it ends when it is \
                 delivered. Exit status 66 if no job has this key, 65 if the job has already finished.
                 """)
 
@@ -127,7 +127,14 @@ extension JobCommand {
                     [key, subsystem, reason] store in
                     let found = try await JobCommand.identity(key, subsystem, store)
                     if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
-                    guard let identity = found ?? subsystem.map({ JobIdentity(subsystem: $0, key: key) }) else {
+                    var named = subsystem.map { JobIdentity(subsystem: $0, key: key) }
+                    // A key can contain a slash too, so the first part must be a subsystem of the fleet.
+                    if named == nil, let job = JobIdentity(key),
+                        try await store.knownTypes().subsystems.contains(job.subsystem)
+                    {
+                        named = job
+                    }
+                    guard let identity = found ?? named else {
                         throw ProcessFailure(
                             .notFound,
                             "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")

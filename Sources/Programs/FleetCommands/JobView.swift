@@ -20,7 +20,8 @@ package struct JobView {
 
     package init(_ record: JobRecord) throws {
         (subsystem, key) = (record.identity.subsystem, record.identity.key)
-        (type, state) = (record.type, record.state)
+        type = record.type
+        state = record.state + (record.wait.map { ", \($0) (see: gaia job explain \(record.identity))" } ?? "")
         (attempt, attemptsMax, token) = (record.attempt, record.attemptsMax, record.token)
         (worker, subject, producer) = (record.worker, record.subject, record.producer)
         (replyTo, correlationID) = (record.replyTo, record.correlationID)

@@ -90,6 +90,8 @@ struct FleetStatus: Encodable {
     let pauses: [String]
     let scheduled: Int
     let overdue: Int
+    /// Jobs that wait for other jobs, and how many of them are blocked.
+    let waiting, blocked: Int
     /// The alarms of `gaia top`, except those that need several samples.
     let alarms: [Alarm]
 
@@ -112,13 +114,14 @@ struct FleetStatus: Encodable {
             }
             return (queues, try await session.alarm())
         }
-        let (counts, records, leading, pauseRecords, overview, running) = try await configuration.withStore(
+        let (counts, records, leading, pauseRecords, overview, running, state) = try await configuration.withStore(
             "gaia status"
         ) { store in
             try await store.requireSchema()
             return (
                 countsJobs ? try await store.jobCounts() : [], try await store.workers(), try await store.leader(),
-                try await store.pauses(), try await store.overview(), try await store.releases()
+                try await store.pauses(), try await store.overview(), try await store.releases(),
+                try await store.fleetState()
             )
         }
         releases = running
@@ -146,6 +149,7 @@ struct FleetStatus: Encodable {
         pauses = pauseRecords.map { Pauses.text($0.scope) }
         scheduled = leading?.scheduledJobs ?? 0
         overdue = leading?.overdue ?? 0
+        (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
         var snapshot = FleetSnapshot(known: subsystems, startedAt: 0)
         snapshot.ledger.saw(LedgerSnapshot(overview: overview, workers: records, pauses: pauseRecords), at: 0)
         snapshot.broker.saw(
@@ -234,6 +238,7 @@ struct FleetStatus: Encodable {
             parts.append("leader: none")
         }
         parts.append("scheduled jobs: \(scheduled), \(overdue) of them due now")
+        if waiting > 0 { parts.append("jobs that wait for other jobs: \(waiting), \(blocked) of them blocked") }
         let holdings = workers.filter { $0.state != "gone" }.flatMap { worker in
             worker.load.sorted { $0.key < $1.key }.compactMap { name, load -> PrintableText? in
                 load.holdings.map { "\(worker.name), \(name): \($0)" }

@@ -42,7 +42,7 @@ package struct TypeChange: Sendable, Encodable {
         for difference in SchemaComparison(before.parameters, after.parameters, of: "parameters").differences {
             let advice: Advice =
                 switch difference.effect {
-                case .narrower, .different: .oldPayloadsRejected
+                case .narrower, .different: describesParameters(old) ? .oldPayloadsRejected : .firstDescribed
                 case .wider: .newPayloadsRejected
                 case .optionalAdded: .ignoredByOldWorkers
                 case .optionalRemoved: .ignoredByNewWorkers
@@ -70,6 +70,14 @@ package struct TypeChange: Sendable, Encodable {
         return judged
     }
 
+    /// False for the default schema of `JobParameters`. Such a type may have no members, or only no schema.
+    package static func describesParameters(_ document: JSONValue) -> Bool {
+        let placeholder = JSONValue.object([
+            "type": .string("object"), "properties": .object([:]), "additionalProperties": .bool(true),
+        ])
+        return !SchemaComparison(split(document).parameters, placeholder, of: "").differences.isEmpty
+    }
+
     private static func split(_ document: JSONValue) -> (parameters: JSONValue, output: JSONValue?) {
         var root = document.members ?? [:]
         var definitions = root["$defs"]?.members ?? [:]
@@ -92,10 +100,13 @@ private struct Advice: Sendable {
         "Start one new worker before producers send it.")
     static let typeRemoved = Advice(
         .breaks, "No new worker can run the jobs that wait, or those of old producers and schedules.",
-        "Keep the handler until all of them have ended.")
+        "Keep the handler until all of them have ended. Then remove the type: gaia topology remove TYPE")
     static let oldPayloadsRejected = Advice(
         .breaks, "New workers can reject jobs that wait, and jobs of old producers.",
         "Accept the old payloads too, or add a new version of the type and keep the old handler.")
+    static let firstDescribed = Advice(
+        .breaks, "The old release describes no parameters, so jobs that wait may not match.",
+        "If you have only added the schema, ignore this. Otherwise add a new version of the type.")
     static let newPayloadsRejected = Advice(
         .workersFirst, "Old workers reject such payloads, and park them for a new worker.",
         "Deploy the workers before producers send them.")

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
+import FleetDashboard
 import FleetModel
 import FleetStore
 import Foundation
@@ -105,18 +106,24 @@ struct TypesCommand: AsyncParsableCommand {
                 "\($0.verdict.rawValue): \($0.type): \($0.change)\n  \($0.reason) \($0.remedy)"
             }
             if parts.isEmpty { parts.append("no schema has changed") }
-            let undescribed = schemas.values.count { $0["$defs"]?["output"] == nil }
-            if undescribed > 0 {
+            let blind = [
+                ("parameters", "schema", schemas.filter { !TypeChange.describesParameters($0.value) }),
+                ("output", "outputSchema", schemas.filter { $0.value["$defs"]?["output"] == nil }),
+            ]
+            for (part, property, types) in blind where !types.isEmpty {
                 parts.append(
-                    "\(undescribed) of \(schemas.count) types do not describe their output, so changes of it are not found"
-                )
+                    """
+                    not checked: the \(part) of \(Format.list(types.keys.sorted()))
+                      There is no schema. If these types have members, add in Swift: static let \(property) = JSONSchema.inferred(from: YourType.self)
+                    """)
             }
             return parts.joined(separator: "\n")
         }
 
         private func schemas(inFile path: String) throws -> [String: JSONValue] {
             let data: Data
-            do { data = try Data(contentsOf: URL(filePath: path)) } catch {
+            // A handle can also read a pipe, such as /dev/stdin.
+            do { data = try FileHandle(forReadingFrom: URL(filePath: path)).readToEnd() ?? Data() } catch {
                 throw ProcessFailure(
                     .notFound, "cannot read '\(path)'; to create such a file: gaia types --json > FILE")
             }

@@ -183,6 +183,8 @@ struct ChaosCommand: AsyncParsableCommand {
 
         @Option(name: .long)
         var name: String?
+        @Flag(name: .long)
+        var oldRelease = false
 
         func run() async throws {
             try await report {
@@ -192,7 +194,8 @@ struct ChaosCommand: AsyncParsableCommand {
                 let loaded = try FleetConfiguration(environment: ProcessInfo.processInfo.environment)
                 let subsystem = ChaosSubsystem(target: target)
                 let worker = Worker(
-                    try WorkerConfiguration(loaded, name: name), definitions: subsystem.definitions,
+                    try WorkerConfiguration(loaded, name: name),
+                    definitions: subsystem.definitions(isOldRelease: oldRelease),
                     logger: loaded.logger)
                 let result: Result<Void, any Error>
                 do { result = .success(try await serve([worker], logger: loaded.logger)) } catch {

@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `api.batch.v1`.
 public struct BatchParameters: JobParameters {
     public static let type: JobType = "api.batch.v1"
+    public static let outputSchema = JSONSchema.inferred(from: BatchOutput.self)
 
     /// When the batch as a whole succeeds.
     public enum Requirement: String, Codable, Sendable, CaseIterable {

@@ -5,6 +5,7 @@ import RootedFiles
 /// The parameters of `api.request.v1`.
 public struct RequestParameters: JobParameters {
     public static let type: JobType = "api.request.v1"
+    public static let outputSchema = JSONSchema.inferred(from: RequestOutput.self)
 
     /// Where the body of the response goes.
     public enum Destination: String, Codable, Sendable, CaseIterable {

@@ -24,6 +24,13 @@ struct StepOutcome: Encodable, Sendable {
         case url, status, values, pdf
     }
 
+    static let schema = JSONSchema.object(
+        [
+            "do": .inferred(from: ScriptStep.Kind.self), "ms": .integer(), "url": .string(), "status": .integer(),
+            "values": .array(of: .string()), "screenshot": .inferred(from: PagePicture.self),
+            "pdf": .inferred(from: FileReference.self), "value": .any(),
+        ], required: ["do", "ms"])
+
     func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(kind, forKey: .kind)
@@ -49,6 +56,12 @@ public struct ScriptOutput: EncodedOutput {
         case finalURL = "final_url"
         case durationMilliseconds = "duration_ms"
     }
+
+    static let schema = JSONSchema.object(
+        [
+            "final_url": .string(), "title": .string(), "report": .inferred(from: PageReport.self),
+            "duration_ms": .integer(), "steps": .array(of: StepOutcome.schema),
+        ], required: ["final_url", "title", "report", "duration_ms", "steps"])
 
     public func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)

@@ -3,6 +3,7 @@ import FleetModel
 /// The parameters of `browser.script.v1`.
 public struct ScriptParameters: JobParameters {
     public static let type: JobType = "browser.script.v1"
+    public static let outputSchema = ScriptOutput.schema
 
     /// What to do if an attempt is interrupted or fails.
     public enum Retry: String, Codable, Sendable, CaseIterable {

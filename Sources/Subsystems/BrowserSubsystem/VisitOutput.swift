@@ -47,6 +47,16 @@ public struct VisitOutput: EncodedOutput {
         case durationMilliseconds = "duration_ms"
     }
 
+    static let schema = JSONSchema.object(
+        [
+            "final_url": .string(), "status": .integer(), "title": .string(), "text": .inferred(from: PageText.self),
+            "html": .inferred(from: PageText.self), "links": .inferred(from: [PageLink].self),
+            "links_total": .integer(),
+            "timings": .inferred(from: PageTimings.self), "screenshot": .inferred(from: PagePicture.self),
+            "pdf": .inferred(from: FileReference.self), "value": .any(), "report": .inferred(from: PageReport.self),
+            "duration_ms": .integer(),
+        ], required: ["final_url", "title", "report", "duration_ms"])
+
     public func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(finalURL, forKey: .finalURL)

@@ -3,6 +3,7 @@ import FleetModel
 /// The parameters of `browser.visit.v1`.
 public struct VisitParameters: JobParameters {
     public static let type: JobType = "browser.visit.v1"
+    public static let outputSchema = VisitOutput.schema
 
     /// When a page counts as loaded.
     public enum WaitCondition: String, Codable, Sendable, CaseIterable {

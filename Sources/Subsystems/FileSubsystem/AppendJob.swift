@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.append.v1`.
 public struct AppendParameters: FileJob {
     public static let type: JobType = "file.append.v1"
+    public static let outputSchema = JSONSchema.inferred(from: AppendOutput.self)
     static let summary = "appends to a file, once per key"
 
     public var path: String

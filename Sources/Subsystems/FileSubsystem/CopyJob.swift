@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.copy.v1`.
 public struct CopyParameters: FileJob {
     public static let type: JobType = "file.copy.v1"
+    public static let outputSchema = JSONSchema.inferred(from: CopyOutput.self)
     static let summary = "copies a file; the copy appears complete or not at all"
 
     public var from: String

@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.delete.v1`.
 public struct DeleteParameters: FileJob {
     public static let type: JobType = "file.delete.v1"
+    public static let outputSchema = JSONSchema.inferred(from: DeleteOutput.self)
     static let summary = "deletes a file or a directory"
 
     /// What happens if the path does not exist.

@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.hash.v1`.
 public struct HashParameters: FileJob {
     public static let type: JobType = "file.hash.v1"
+    public static let outputSchema = JSONSchema.inferred(from: HashOutput.self)
     static let summary = "computes the checksum of a file"
 
     public var path: String

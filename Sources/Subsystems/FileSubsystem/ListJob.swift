@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.list.v1`.
 public struct ListParameters: FileJob {
     public static let type: JobType = "file.list.v1"
+    public static let outputSchema = JSONSchema.inferred(from: ListOutput.self)
     static let summary = "lists a directory, by pattern and depth, in pages"
 
     public var path: String

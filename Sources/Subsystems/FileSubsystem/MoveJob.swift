@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.move.v1`.
 public struct MoveParameters: FileJob {
     public static let type: JobType = "file.move.v1"
+    public static let outputSchema = JSONSchema.inferred(from: MoveOutput.self)
     static let summary = "moves or renames a file"
 
     public var from: String

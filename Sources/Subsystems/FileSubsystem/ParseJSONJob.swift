@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.parse-json.v1`.
 public struct ParseJSONParameters: FileJob {
     public static let type: JobType = "file.parse-json.v1"
+    public static let outputSchema = ParseJSONOutput.schema
     static let summary = "reads the value at a JSON pointer from a JSON document, or from each line of NDJSON"
 
     public enum Format: String, Sendable, Codable, CaseIterable {
@@ -77,6 +78,13 @@ public struct ParseJSONParameters: FileJob {
 /// The output of `file.parse-json.v1`. It is rendered as JSON text, so that values are exactly as in the document.
 public struct ParseJSONOutput: EncodedOutput {
     public let json: String
+
+    static let schema = JSONSchema.object(
+        [
+            "path": .string(), "bytes_read": .integer(), "found": .boolean(), "kind": .string(), "value": .any(),
+            "values": .array(of: .any()), "lines": .integer(), "missing": .integer(), "malformed": .integer(),
+            "next_offset": .integer(),
+        ], required: ["path", "bytes_read"])
 
     /// For one document: whether the value exists, and the value.
     init(_ path: RootedPath, _ finding: JSONFinding?, bytesRead: Int) {

@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.parse-xml.v1`.
 public struct ParseXMLParameters: FileJob {
     public static let type: JobType = "file.parse-xml.v1"
+    public static let outputSchema = JSONSchema.inferred(from: ParseXMLOutput.self)
     static let summary = "finds what an XPath matches in an XML document"
 
     public var path: String

@@ -5,6 +5,7 @@ import RootedFiles
 /// The parameters of `file.read.v1`.
 public struct ReadParameters: FileJob {
     public static let type: JobType = "file.read.v1"
+    public static let outputSchema = JSONSchema.inferred(from: ReadOutput.self)
     static let summary = "reads a file, or a part of it, as text or in Base64"
 
     public var path: String

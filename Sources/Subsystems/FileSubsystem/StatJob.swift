@@ -4,6 +4,7 @@ import RootedFiles
 /// The parameters of `file.stat.v1`.
 public struct StatParameters: FileJob {
     public static let type: JobType = "file.stat.v1"
+    public static let outputSchema = JSONSchema.inferred(from: StatOutput.self)
     static let summary = "returns type, size, time and permissions of a file or directory"
 
     public var path: String

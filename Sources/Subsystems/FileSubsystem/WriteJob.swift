@@ -5,6 +5,7 @@ import RootedFiles
 /// The parameters of `file.write.v1`.
 public struct WriteParameters: FileJob {
     public static let type: JobType = "file.write.v1"
+    public static let outputSchema = JSONSchema.inferred(from: WriteOutput.self)
     static let summary = "writes a file; it appears complete or not at all"
 
     public var path: String

@@ -50,6 +50,7 @@ public struct MemoryError: Error, Sendable, CustomStringConvertible {
 /// `memory.store.v1`, and the body of `POST /memories`. ``schema`` describes the properties.
 public struct StoreParameters: JobParameters {
     public static let type: JobType = "memory.store.v1"
+    public static let outputSchema = JSONSchema.inferred(from: StoreOutput.self)
 
     public var user, content: String
     public var type, session, source, language: String?
@@ -127,6 +128,7 @@ public struct SearchParameters: JobParameters {
     }
 
     public static let type: JobType = "memory.search.v1"
+    public static let outputSchema = JSONSchema.inferred(from: SearchOutput.self)
 
     public var user: String
     public var query, model: String?

@@ -87,6 +87,8 @@ struct EmbedParameters: JobParameters {
     static let type: JobType = "memory.embed.v1"
     static let schema = JSONSchema.object(
         ["model": .string(), "dimensions": .integer()], required: ["model", "dimensions"])
+    static let outputSchema = JSONSchema.object(
+        ["embedded": .integer(), "refused": .integer()], required: ["embedded", "refused"])
 
     let model: String
     let dimensions: Int

@@ -6,6 +6,7 @@ import RootedFiles
 /// The parameters of `process.run.v1` and `process.run-once.v1`.
 public struct RunParameters: JobParameters {
     public static let type: JobType = "process.run.v1"
+    public static let outputSchema = JSONSchema.inferred(from: RunOutput.self)
     /// For programs that must not be run again after an interruption.
     public static let onceType: JobType = "process.run-once.v1"
 

@@ -127,6 +127,7 @@ public struct RecordParameters: JobParameters {
     }
 
     public static let type: JobType = "usability.record.v1"
+    public static let outputSchema = JSONSchema.inferred(from: RecordOutput.self)
     public static let eventsMax = 2_000
     public static let schema = JSONSchema.object(
         ["app": Field.app, "events": .array(of: LearnerEvent.schema, description: "at most \(eventsMax)")],
@@ -166,6 +167,7 @@ public struct RecordOutput: Codable, Sendable, Equatable {
 /// `usability.rate.v1`: how satisfied a learner is with a lesson. The output is `{"stored": false}` without consent.
 public struct RateParameters: JobParameters {
     public static let type: JobType = "usability.rate.v1"
+    public static let outputSchema = JSONSchema.object(["stored": .boolean()], required: ["stored"])
     static let commentLengthMax = 2_000
     public static let schema = JSONSchema.object(
         [

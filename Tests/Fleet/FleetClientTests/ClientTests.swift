@@ -200,6 +200,18 @@ struct ClientTests {
         }
     }
 
+    @Test("Delayed jobs are sent although they do not fit into one message together")
+    func largeRequest() async throws {
+        try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
+            let text = String(repeating: "x", count: 200_000)
+            let handles = try await client(fleet.place.amqp).withConnection { client in
+                try await client.send(
+                    (0..<90).map { (work(text), "k\($0)") }, options: JobOptions(delay: .seconds(3_600)))
+            }
+            #expect(try await fleet.store.states(of: handles.map(\.identity)).count == 90)
+        }
+    }
+
     @Test("A job waits for another, also if it is sent twice, and both senders get its result")
     func after() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
@@ -207,6 +219,10 @@ struct ClientTests {
                 let options = JobOptions(after: ["test/first"])
                 let one = try await client.send(work("last"), key: "last", options: options)
                 let two = try await client.send(work("last"), key: "last", options: options)
+                let other = await #expect(throws: FleetClientError.self) {
+                    try await client.send(work("other"), key: "last", options: options)
+                }
+                #expect(other?.description.hasPrefix("test/last was rejected (conflict)") == true)
                 _ = try await client.send(work("first"), key: "first")
                 for handle in [one, two] { #expect(try await handle.value(within: testTimeout).text == "last") }
             }

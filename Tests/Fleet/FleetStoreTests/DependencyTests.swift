@@ -117,6 +117,102 @@ struct DependencyTests {
         }
     }
 
+    @Test(
+        "A dead-lettered upstream job counts as failed, whether it is named before or after that, until the ledger has it"
+    )
+    func deadLettered() async throws {
+        try await Ledger.with { ledger in
+            let bad = [Ledger.identity("bad")]
+            try await ledger.add("early", after: ["test/bad"])
+            try await ledger.store.noteDeadLetters(.added, of: bad + bad)
+            try await ledger.add("late", after: ["test/bad"])
+            try await ledger.add("callback", after: [Upstream("test/bad", always: true)])
+            #expect(try await ledger.reviewed("callback") == "due")
+            for key in ["early", "late"] { #expect(try await ledger.record(key).wait == "blocked") }
+            let context = ledger.context("callback", try await ledger.own("callback", by: ledger.worker()))
+            #expect(try await context.upstream("test/bad").state == .discarded)
+
+            try await ledger.store.noteDeadLetters(.replayed, of: bad)
+            try await ledger.add("second callback", after: [Upstream("test/bad", always: true)])
+            #expect(try await ledger.reviewed("second callback") == "waiting")
+            #expect(try await ledger.record("early").wait == "waiting")
+
+            try await ledger.store.noteDeadLetters(.added, of: bad)
+            let attempt = try await ledger.own("bad", by: ledger.worker())
+            #expect(try await ledger.reviewed("second callback") == "waiting")
+            _ = try await ledger.complete("bad", attempt, .succeed(output: "1"))
+            for key in ["early", "late", "second callback"] { #expect(try await ledger.reviewed(key) == "due") }
+        }
+    }
+
+    @Test("Dropping a dead-lettered message cancels the jobs that need it then, but not later ones")
+    func droppedMessage() async throws {
+        try await Ledger.with { ledger in
+            let bad = [Ledger.identity("bad")]
+            try await ledger.store.noteDeadLetters(.added, of: bad)
+            try await ledger.add("blocked", after: ["test/bad"])
+            #expect(try await ledger.reviewed("blocked") == "waiting")
+            try await ledger.add("unseen", after: ["test/bad"])
+            try await ledger.add("callback", after: [Upstream("test/bad", always: true)])
+            try await ledger.add("further", after: ["test/blocked", "test/unseen"])
+            #expect(try await ledger.store.countDependents(of: bad) == 3)
+            try await ledger.store.noteDeadLetters(.dropped, of: bad)
+            try await ledger.add("later", after: ["test/bad"])
+            for key in ["blocked", "unseen"] { #expect(try await ledger.reviewed(key) == "cancelled") }
+            #expect(try await ledger.reviewed("callback") == "due")
+            #expect(try await ledger.record("later").wait == "waiting")
+
+            // The broker has dead-lettered the first message, so it has no note. The second one is no longer in gaia.dead.
+            for key in ["expired", "purged"] { try await ledger.add("after \(key)", after: ["test/\(key)"]) }
+            try await ledger.store.noteDeadLetters(.dropped, of: [Ledger.identity("expired")])
+            try await ledger.store.noteDeadLetters(.added, of: [Ledger.identity("purged")])
+            _ = try await ledger.store.cancel(Ledger.identity("purged"), reason: "no")
+            for key in ["expired", "purged"] { #expect(try await ledger.reviewed("after \(key)") == "cancelled") }
+        }
+    }
+
+    @Test("Retention keeps the note of a dead letter while a job needs it, but not longer than a job with its key")
+    func retentionOfDeadLetters() async throws {
+        try await Ledger.with { ledger in
+            let term = try await ledger.store.beginTerm(name: "d")
+            try await ledger.store.noteDeadLetters(
+                .added, of: ["needed", "old", "new", "replaced"].map { Ledger.identity($0) })
+            try await ledger.add("b", after: ["test/needed"])
+            try await ledger.end("replaced", .succeed(output: "1"))
+            try await ledger.pool.script(
+                """
+                update gaia.dead_letter set at = now() - interval '8 days' where key in ('needed', 'old');
+                update gaia.job set finished_at = finished_at - interval '8 days'; delete from gaia.scheduled_job
+                """)
+            _ = try await ledger.store.retain(pages: 0..<100, Retention(), term: term)
+            _ = try await ledger.store.retainRest(Retention(), term: term)
+            #expect(try await ledger.lines("select key from gaia.dead_letter order by 1") == ["needed", "new"])
+        }
+    }
+
+    @Test(
+        "A replayed job gets its own time to the deadline again, without the time that it waited",
+        arguments: [false, true])
+    func deadlineOfReplay(isIndeterminate: Bool) async throws {
+        try await Ledger.with { ledger in
+            var request = Ledger.request("b").job
+            request.deadline = .seconds(3_600)
+            _ = try await ledger.store.schedule([
+                ScheduleRequest(job: request, payload: Ledger.request("b").payload, delay: .zero, after: ["test/a"])
+            ])
+            try await ledger.pool.script("update gaia.job set created_at = now() - interval '3 days'")
+            try await ledger.end("a", .succeed(output: "1"))
+            #expect(try await ledger.reviewed("b") == "due")
+            try await ledger.end("b", isIndeterminate ? .markIndeterminate(Self.failure) : .discard(Self.failure))
+            _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
+            _ = try await ledger.store.resolve(Ledger.identity("b"), as: .retry, reason: "")
+            #expect(
+                try await ledger.lines("select (deadline_at - replayed_at)::text from gaia.job where key = 'b'") == [
+                    "01:00:00"
+                ])
+        }
+    }
+
     @Test("The deadline counts from the release, and a delay still holds")
     func times() async throws {
         try await Ledger.with { ledger in
@@ -208,6 +304,16 @@ struct DependencyTests {
         }
         #expect(throws: InvalidJobDocument.self) {
             try JobDocument(Array(#"{"type": "a.b.v1", "key": "k", "payload": {}, "after": \#(after)}"#.utf8))
+        }
+    }
+
+    @Test("SQL refuses an upstream job of a subsystem that does not exist")
+    func unknownSubsystem() async throws {
+        try await Ledger.with { ledger in
+            let error = await #expect(throws: PostgresError.self) {
+                try await ledger.pool.script(Self.enqueueSQL("k", after: #"["test/a", "cart/1"]"#))
+            }
+            #expect(error?.sqlState == "22023" && error?.message.contains("'cart'") == true)
         }
     }
 
@@ -303,7 +409,11 @@ struct DependencyTests {
                 #expect(try await reads(of: "dependency") == before)
 
                 let start = try await reads(of: "dependency|job")
-                #expect(try await ledger.reviewed("last", page: 50) == "due")
+                // An open transaction keeps the index entries of changed rows, as a backup does.
+                try await shared.pool.withTransaction { session in
+                    try await session.script("select pg_current_xact_id()")
+                    #expect(try await ledger.reviewed("last", page: 50) == "due")
+                }
                 let read = try await reads(of: "dependency|job") - start
                 #expect((count..<count * 15).contains(read))
             }

@@ -39,6 +39,16 @@ private struct Dropping: JobMiddleware {
     func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws { if callsNext { try await next([]) } }
 }
 
+private struct Signing: JobMiddleware {
+    let name: String
+
+    func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws {
+        var jobs = jobs
+        for index in jobs.indices { jobs[index].subject = "\(jobs[index].subject ?? "")\(name) " }
+        try await next(jobs)
+    }
+}
+
 @Suite("FleetTesting", .timeLimit(.minutes(10)))
 struct TestKitTests {
     @Test("A job ends in a runner as it ends in a real worker", arguments: [false, true])
@@ -117,5 +127,67 @@ struct TestKitTests {
         let recorder = JobRecorder(middleware: [Dropping(callsNext: callsNext)])
         await #expect(throws: FleetClientError.self) { try await recorder.client.send(Work(), key: "k") }
         #expect(recorder.jobs.isEmpty)
+        let parent = JobDefinition(Work.self) { (_, context) -> Void in
+            try await context.enqueue([Job(Work(), key: "child")])
+        }
+        let run = try await JobRunner([parent.using([Dropping(callsNext: callsNext)])]).run(Work())
+        #expect(run.failure?.code == "workflow.invalid" && run.enqueued.isEmpty)
+    }
+
+    @Test("A runner records a fan-out as the ledger takes it: through the middleware, each key once, all or none")
+    func fanOut() async throws {
+        let parent = JobDefinition(Work.self) { (_, context) -> Void in
+            try await context.enqueue(
+                ["a", "b"].map { try Job(Work($0), key: $0) }, before: "test/report", always: true)
+            if context.attempt == 1 { throw Script.Broken() }
+            try await context.enqueue([Job(Work(), key: "c"), Job(Work("other"), key: "a")])
+        }
+        let run = try await JobRunner([parent.using([Signing(name: "inner")]).using([Signing(name: "outer")])]).run(
+            Work())
+        #expect(run.attempts.count == 2 && run.failure?.code == "workflow.invalid")
+        #expect(try run.enqueued.map { try $0.parameters(as: Work.self) } == [Work("a"), Work("b")])
+        #expect(run.enqueued.allSatisfy { $0.before == "test/report" && $0.always && $0.job.subject == "outer inner " })
+    }
+
+    @Test("A recorder runs upstream jobs first, and does not run a job that would be blocked or wait")
+    func recordedWorkflow() async throws {
+        let joining = JobDefinition(Work.self) { (_, context) -> [String] in
+            var ends: [String] = []
+            try await context.forEachUpstream { ends.append($0.output?.string ?? "\($0.job.key) failed") }
+            return ends
+        }
+        let client = JobRecorder(runner: JobRunner([Script.definition(), joining])).client
+        func send(_ key: String, after: [Upstream]) async throws -> JobHandle<Work> {
+            try await client.send(Work(), key: key, options: JobOptions(after: after))
+        }
+        let last = try await send("last", after: ["test/a", Upstream("test/b", always: true)])
+        await #expect(throws: FleetClientError.timedOut(last.identity)) { try await last.output(within: testTimeout) }
+        try await client.send([(Script(name: "good"), "a"), (Script(name: "permanent"), "b")])
+        #expect(try await last.output(within: testTimeout).text == #"["attempt 1, token 1","b failed"]"#)
+        let blocked = try await send("blocked", after: ["test/b"])
+        await #expect(throws: FleetClientError.timedOut(blocked.identity)) {
+            try await blocked.output(within: testTimeout)
+        }
+        let cycle = await #expect(throws: FleetClientError.self) {
+            try await send("x", after: ["test/x"]).output(within: testTimeout)
+        }
+        #expect(cycle?.description.contains("cycle") == true)
+    }
+
+    @Test("A handler that returns another type than the job's output stops the program")
+    func wrongOutput() async {
+        await #expect(processExitsWith: .failure) { _ = JobDefinition(Script.self) { (_, _) -> Int in 1 } }
+    }
+
+    @Test("A handler in a runner reads the results of upstream jobs")
+    func upstream() async throws {
+        let report = JobDefinition(Script.self) { (_, context) -> String in
+            var sum = 0
+            try await context.forEachUpstream { if $0.state == .succeeded { sum += try $0.output(as: Int.self) } }
+            return "\(sum) \(try await context.upstream("test/bad").state == .discarded)"
+        }
+        let results: [UpstreamResult] =
+            try (1...250).map { try .succeeded("test/k\($0)", output: $0) } + [.failed("test/bad")]
+        #expect(try await JobRunner([report]).run(Script(name: ""), upstream: results).value == "31375 true")
     }
 }

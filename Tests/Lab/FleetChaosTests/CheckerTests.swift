@@ -24,23 +24,54 @@ struct CheckerTests {
         var live = LiveProbe.Record(confirmed: [1, 2], received: [[1, 2]])
 
         init() {
-            for item in workload.items where !item.isRolledBack { addRun(item) }
+            let enqueued = workload.items.filter {
+                !$0.isRolledBack && $0.parent.map { workload[$0].isRolledBack } != true
+            }
+            for item in enqueued where item.after.isEmpty { addRun(item) }
+            for item in enqueued where !item.after.isEmpty {
+                switch workload.fate(of: item, state: { ledger[$0]?.state }) {
+                case .runs: addRun(item)
+                case .waits: addUnrun(item, "scheduled")
+                case .isCancelled: addUnrun(item, "cancelled")
+                }
+            }
             for item in workload.items where item.isRolledBack { note(item, .rolledBack) }
         }
 
-        private mutating func addRun(_ item: Workload.Item) {
+        private mutating func addUnrun(_ item: Workload.Item, _ state: String) {
             note(item, .ok)
+            move(item.key, nil, state, token: 0)
+            ledger[item.key] = Observer.LedgerRow(state: state, token: 0, attempt: 0, crashes: 0, errors: "[]")
+            if state == "cancelled" { results[item.key] = ["chaos/\(item.key)/cancelled": 1] }
+        }
+
+        /// A job with upstream jobs that is in this state.
+        func downstream(_ state: String, ofHandler: Bool = false) -> Workload.Item {
+            let found = workload.items.last { item in
+                !item.after.isEmpty && ledger[item.key]?.state == state && (item.parent != nil) == ofHandler
+                    && !isUpstream(item)
+            }
+            guard let found else { preconditionFailure("the seed gives such a job") }
+            return found
+        }
+
+        private func isUpstream(_ item: Workload.Item) -> Bool {
+            workload.items.contains { $0.after.contains { $0.index == item.index } }
+        }
+
+        mutating func addRun(_ item: Workload.Item) {
+            if item.parent == nil { note(item, .ok) }
             let state =
                 switch item.kind {
                 case .failing, .poison, .flawed: "discarded"
                 case .cancelled: "cancelled"
-                case .effect, .lock, .once, .pulled, .task: "succeeded"
+                case .effect, .lock, .once, .pulled, .task, .novel, .parent: "succeeded"
                 }
             move(item.key, nil, "running", token: 1)
             move(item.key, "running", state, token: 1)
             let steps: [EffectReport.Step] =
                 switch item.kind {
-                case .effect, .once, .pulled, .task: [.effect]
+                case .effect, .once, .pulled, .task, .novel, .parent: [.effect]
                 case .lock: [.begin, .end]
                 case .failing, .poison: [.attempt]
                 case .cancelled, .flawed: []
@@ -81,7 +112,8 @@ struct CheckerTests {
         }
 
         func item(_ kind: Workload.Kind) -> Workload.Item {
-            guard let item = workload.items.first(where: { $0.kind == kind && !$0.isRolledBack && !$0.hasConflict })
+            let plain = workload.items.lazy.filter { $0.kind == kind && !$0.isRolledBack && !$0.hasConflict }
+            guard let item = plain.first(where: { $0.after.isEmpty && !isUpstream($0) })
             else { preconditionFailure("the seed gives one of each kind") }
             return item
         }
@@ -93,7 +125,7 @@ struct CheckerTests {
 
         /// Lets two tasks in one directory run at the same time. The arguments are the ends of their paths.
         mutating func runAtOnce(_ first: String, _ second: String) {
-            let tasks = workload.items.filter { $0.kind == .task && !$0.isRolledBack }
+            let tasks = workload.items.filter { $0.kind == .task && !$0.isRolledBack && !isUpstream($0) }
             let pairs = tasks.filter { $0.path == $0.lock + first }.flatMap { one in
                 tasks.filter { $0.key != one.key && $0.path == one.lock + second }.map { [one.key, $0.key] }
             }
@@ -333,6 +365,24 @@ struct CheckerTests {
             run in
             run.forget(run.item(.pulled).key)
             run.inject(.queueDelete, at: 1_000, "")
+        },
+        Defect("a job that starts before its upstream jobs end", breaks: "jobs start after their upstream jobs") {
+            run in
+            let key = run.downstream("succeeded").key
+            run.transitions = run.transitions.filter { $0.key == key } + run.transitions.filter { $0.key != key }
+        },
+        Defect("a blocked job that runs", breaks: "jobs start after their upstream jobs") { run in
+            let item = run.downstream("scheduled")
+            run.forget(item.key)
+            run.addRun(item)
+        },
+        Defect("a job that is never released", breaks: "every confirmed job ends") { run in
+            let key = run.downstream("succeeded").key
+            run.forget(key)
+            run.ledger[key] = Observer.LedgerRow(state: "scheduled", token: 0, attempt: 0, crashes: 0, errors: "[]")
+        },
+        Defect("a job that a successful handler has lost", breaks: "every confirmed job ends") { run in
+            run.forget(run.downstream("succeeded", ofHandler: true).key)
         },
     ]
 

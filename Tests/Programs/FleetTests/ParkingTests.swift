@@ -26,6 +26,15 @@ private struct WiderWork: JobParameters {
     var number: Int?
 }
 
+/// ``Work`` in an earlier release, whose schema says that the number is positive.
+private struct NarrowWork: JobParameters {
+    static let type = Work.type
+    static let schema = JSONSchema.object(["number": .integer(min: 0)])
+    static let definition = JobDefinition(NarrowWork.self) { (_: NarrowWork, _: JobContext) async throws -> Void in }
+
+    var number: UInt
+}
+
 @Suite("Parking jobs for another release", .timeLimit(.minutes(10)))
 struct ParkingTests {
     private let old = [Work.definition(Recorder())]
@@ -135,6 +144,42 @@ struct ParkingTests {
         }
     }
 
+    @Test("The limit does not hold for a paused type, nor for a payload that only a live worker's schema allows")
+    func withoutLimit() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            let worker = try await fleet.addWorker([NarrowWork.definition])
+            try await fleet.store.remember([Added.definition])
+            try await fleet.store.pool.script("insert into gaia.pause (scope, reason) values ('test.added.v1', '')")
+            _ = try await register(fleet, [WiderWork.definition])
+            var messages = [
+                job(Added.type, "paused").message(), job(Work.type, "wider", #"{"text": "a", "number": -1}"#).message(),
+            ]
+            for index in messages.indices {
+                messages[index].properties.headers[JobHeader.parkedAt] = .int(WallClock.milliseconds - 3_600_000)
+            }
+            try await fleet.publish(messages)
+            try await eventually("both to be handled") {
+                worker.counters.values.parked + worker.counters.values.rejected >= 2
+            }
+            #expect(worker.counters.values.rejected == 0)
+        }
+    }
+
+    @Test("The header CC does not make more copies of a parked message")
+    func copies() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            let worker = try await fleet.addWorker(old)
+            try await fleet.store.remember([Added.definition])
+            var message = job(Added.type, "k").message()
+            message.properties.headers["CC"] = .array([.string(Added.type.name), .string("nowhere")])
+            try await fleet.publish([message])
+            try await eventually("it to be parked") { worker.counters.values.parked > 0 }
+            try await worker.stop()
+            #expect(
+                try await fleet.place.take(1, from: FleetBroker.jobsQueue("test"))[0].properties.headers["CC"] == nil)
+        }
+    }
+
     @Test("A payload that only the new release accepts succeeds there")
     func newPayload() async throws {
         try await TestFleet.use(workers: 0) { fleet in
@@ -146,6 +191,20 @@ struct ParkingTests {
             try await fleet.addWorker([WiderWork.definition])
             let results = try await fleet.mailbox.wait(for: "all results") { $0.results.count >= 10 }.results
             #expect(results.allSatisfy { $0.outcome == "succeeded" && $0.attempt == 1 })
+        }
+    }
+
+    @Test("The fleet reports the schema of a live worker, although an old worker has started after it and is gone")
+    func schemaOfLiveWorker() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            func schema() async throws -> String? {
+                try await fleet.store.jobTypes().first { $0.type == Work.type }?.schema
+            }
+            try await fleet.addWorker([WiderWork.definition])
+            let restarted = try await fleet.addWorker(old)
+            #expect(try await schema() == JobTypeRecord(old[0]).schema)
+            try await restarted.stop()
+            #expect(try await schema() == JobTypeRecord(WiderWork.definition).schema)
         }
     }
 

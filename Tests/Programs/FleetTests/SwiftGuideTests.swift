@@ -53,6 +53,13 @@ struct SwiftGuideTests {
             try await eventually("the service to be ready") { try await page.get("/readyz").status == 200 }
             #expect(try await page.health("greeter").status == 200)
 
+            let check = try await Program.run(
+                "/bin/sh",
+                ["-c", "\(programs)/greeter types | \(try Program.gaia) types check --subsystem greeter /dev/stdin"],
+                environment: environment)
+            #expect(check.status.isSuccess && check.output.hasPrefix("no schema has changed"), "\(check.output)")
+            #expect(!check.output.contains("the parameters of"), "\(check.output)")
+
             // The second run repeats the keys. It gets the same results, and runs nothing.
             for _ in 1...2 {
                 let run = try await Program.run(

@@ -78,6 +78,59 @@ struct TypesCheckTests {
         #expect(try verdict(#"{"pattern": "a"}"#, #"{"pattern": "b"}"#) == .breaks)
     }
 
+    @Test("The advice for a first schema says that nothing may have changed")
+    func firstSchema() throws {
+        let schemas = try [document(), document(.object(["a": .string()], required: ["a"]))].map {
+            ["a.b.v1": try JSONValue(Array($0.utf8))]
+        }
+        #expect(
+            TypeChange.all(from: schemas[0], to: schemas[1]).first?.remedy.contains("only added the schema") == true)
+    }
+
+    private struct Order: Codable {
+        enum Size: String, Codable, CaseIterable { case small, large }
+        struct Line: Codable {
+            var count: UInt8
+            var parts: [Line]
+        }
+        var id: UUID
+        var size: Size
+        var isPaid: Bool
+        var total: Decimal
+        var lines: [Line]
+        var note: String?
+        var due: Date?
+        var weights: [String: Double]?
+        var tags: Set<String?>
+        var extra: RawJSON
+
+        enum CodingKeys: String, CodingKey {
+            case id, size, total, lines, note, due, weights, tags, extra
+            case isPaid = "paid"
+        }
+    }
+
+    @Test("A schema that is inferred from a Swift type has its members, and says which are required")
+    func inference() throws {
+        let line = JSONSchema.object(["count": .integer(), "parts": .array(of: .any())], required: ["count", "parts"])
+        let expected = JSONSchema.object(
+            [
+                "id": .string(format: "uuid"), "size": .string(values: ["small", "large"]), "paid": .boolean(),
+                "total": .number(), "lines": .array(of: line), "note": .string(), "due": .time(),
+                "weights": .map(of: .number()), "tags": .array(of: .any()), "extra": .any(),
+            ], required: ["id", "size", "paid", "total", "lines", "tags", "extra"])
+        #expect(document(.inferred(from: Order.self)) == document(expected))
+    }
+
+    @Test("A type whose schema cannot be inferred is an error that names the member")
+    func failedInference() {
+        enum Color: String, Codable { case red }
+        struct Paint: Codable { var color: Color }
+        struct Wall: Codable { var paint: Paint? }
+        let error = #expect(throws: (any Error).self) { try JSONSchema.infer(Wall.self) }
+        #expect(error.map { "\($0)" } == "at 'paint.color', Color does not accept made-up data")
+    }
+
     /// The job of the example service, as an outdated producer has it.
     private struct Greet: JobParameters {
         static let type: JobType = "hello.greet.v1"
@@ -107,7 +160,9 @@ struct TypesCheckTests {
             [producer, service], status: 1, "breaks: hello.greet.v1: parameters.name: maxLength was 200, is 100",
             "add a new version", "consumers first: hello.greet.v1: output.to was required, and was removed")
         try await check([service, producer, "--json"], status: 0, #""verdict" : "workers first""#)
-        try await check([builtIn], status: 0, "no schema has changed", "do not describe their output")
+        try await check(
+            [builtIn], status: 0, "no schema has changed",
+            "not checked: the output of gaia.noop.v1, session.task.v1, usability.review.v1\n")
         try await check(
             [service], status: 1, "breaks: hello.greet.v1: the type was removed",
             "workers first: gaia.noop.v1: the type is new")

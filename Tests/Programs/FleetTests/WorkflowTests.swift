@@ -42,6 +42,8 @@ struct WorkflowTests {
             #expect(try await web.post(workJSON("d", "d", #", "after": ["test/a"]"#)).isProblem(409, "does not wait"))
             #expect(try await web.post(workJSON("b", "b", #", "after": ["test/d"]"#)).isProblem(422, "cycle"))
             #expect(try await web.post(workJSON("b", "b", #", "after": ["a"]"#)).isProblem(422, "SUBSYSTEM/KEY"))
+            #expect(
+                try await web.post(workJSON("b", "b", #", "after": ["cart/1"]"#)).isProblem(422, "no subsystem 'cart'"))
             try await fleet.store.pool.script(
                 #"select gaia.enqueue_after('["test/a"]', 'test.work.v1', '{"text": "c"}', 'c')"#)
             try await request([workJSON("a", "a"), workJSON("b", "b", #", "after": ["test/a"]"#)], fleet)
@@ -101,13 +103,20 @@ struct WorkflowTests {
             }
             #expect(events.events.first { $0.type == "gaia.job.blocked" }?.key == "report")
             #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia dead replay test/<bad>"))
+            let further = try await gaia(fleet, "job", "explain", "tidy")
+            #expect(
+                further.contains("It waits for test/report, which is blocked, because test/<bad> failed"), "\(further)")
+            let status = try await gaia(fleet, "status")
+            #expect(status.contains("jobs that wait for other jobs: 2, 1 of them blocked"), "\(status)")
+            #expect(status.contains("gaia job explain test/report"), "\(status)")
+            #expect(try await gaia(fleet, "job", "show", "report", "--json").contains(#""wait": "blocked""#))
             let tree = try await gaia(fleet, "job", "tree", "tidy")
             #expect(
                 tree.hasPrefix(
                     """
                     test/tidy
                       Runs after
-                        ├ test/report  waiting  test.work.v1, always
+                        ├ test/report  blocked  test.work.v1, always
                         │ ├ test/<bad>  discarded  test.work.v1
                         │ ├ 2,000 jobs  absent  for example:
                         │ │ ├ test/page-
@@ -119,10 +128,48 @@ struct WorkflowTests {
                 #expect(page.contains(text), "\(text)")
             }
             #expect(!page.contains("Run now"))
+            for (state, keys) in ["blocked": ["report"], "scheduled": ["report", "tidy"]] {
+                let list = String(decoding: try await client.get("/jobs?state=\(state)").response.body, as: UTF8.self)
+                #expect(["report", "tidy"].filter { list.contains($0) } == keys, "\(list)")
+            }
 
-            _ = try await fleet.store.dropDiscarded(.job(key: "<bad>", subsystem: "test"))
+            #expect(try await gaia(fleet, "dead", "drop", "test/<bad>").contains("and cancel 1 job downstream"))
+            _ = try await gaia(fleet, "dead", "drop", "test/<bad>", "--yes")
             #expect(try await fleet.mailbox.result(of: "report").outcome == "cancelled")
             #expect(try await fleet.mailbox.result(of: "tidy").outcome == "succeeded")
+        }
+    }
+
+    @Test("The last job of a batch runs although a message was dead-lettered, and a job that needs that one is blocked")
+    func deadLettered() async throws {
+        let counting = Work.definition(Recorder()) { _, context in
+            var states: [String] = []
+            try await context.forEachUpstream { states.append($0.state?.rawValue ?? "") }
+            return states.joined(separator: " ")
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [counting]) { fleet in
+            let broken = ["corrected", "dropped"].map {
+                #"{"type": "test.work.v1", "key": "\#($0)", "payload": {"text": 1}}"#
+            }
+            let all = ["corrected", "dropped", "good"].map { #"{"job": "test/\#($0)", "always": true}"# }.joined(
+                separator: ",")
+            try await request(
+                broken + [
+                    workJSON("good", "a"), workJSON("last", "a", #", "after": [\#(all)]"#),
+                    workJSON("x", "a", #", "after": ["test/corrected"]"#),
+                    workJSON("y", "a", #", "after": ["test/dropped"]"#),
+                ], fleet)
+            #expect(
+                try await fleet.mailbox.result(of: "last").output?["text"]?.string == "discarded discarded succeeded")
+            try await eventually("both messages in gaia.dead") {
+                try await fleet.place.ready(in: FleetBroker.deadQueue) == 2
+            }
+            #expect(try await gaia(fleet, "job", "explain", "x").contains("test/corrected was dead-lettered"))
+
+            try await fleet.enqueue(Work("a"), key: "corrected")
+            #expect(try await fleet.mailbox.result(of: "x").outcome == "succeeded")
+            #expect(try await gaia(fleet, "dead", "drop", "test/dropped", "--yes").contains("cancels 1 job downstream"))
+            #expect(try await fleet.mailbox.result(of: "y").outcome == "cancelled")
         }
     }
 

@@ -3,6 +3,7 @@ import AddressPolicy
 import FleetModel
 import Foundation
 import RootedFiles
+import TestSupport
 import Testing
 
 /// Serialized, because tests share servers and some measure time.
@@ -55,7 +56,7 @@ extension APISubsystem {
     ) async throws -> Output {
         let definition = try #require(definitions.first { $0.type == Parameters.type })
         let text = try await definition.prepare(Array(try JSONEncoder().encode(parameters)))(context)
-        return try JSONDecoder().decode(Output.self, from: Data(text.utf8))
+        return try JSONDecoder().decode(Output.self, from: Data(definition.checked(text).utf8))
     }
 
     func call(_ parameters: RequestParameters, _ given: JobContext = context()) async throws -> RequestOutput {

@@ -5,6 +5,7 @@ import Foundation
 import Metrics
 import MetricsTestKit
 import RootedFiles
+import TestSupport
 import Testing
 
 @testable import BrowserSubsystem
@@ -98,7 +99,9 @@ final class BrowserFixture: Sendable {
             report: report)
         let definition = try #require(subsystem.definitions.first { $0.type == type })
         let prepared = try definition.prepare(payload)
-        do { return try Output(try await prepared(context)) } catch { throw prepared.failure(of: error) }
+        do { return try Output(definition.checked(await prepared(context))) } catch {
+            throw prepared.failure(of: error)
+        }
     }
 
     func visit(_ parameters: VisitParameters, key: String = UUID().uuidString) async throws -> Output {

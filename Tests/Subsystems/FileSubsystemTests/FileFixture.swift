@@ -2,6 +2,7 @@ import FleetModel
 import Foundation
 import Metrics
 import RootedFiles
+import TestSupport
 
 @testable import FileSubsystem
 
@@ -69,7 +70,8 @@ final class FileFixture: Sendable {
         let context = JobContext(
             type: Parameters.type, key: key, attempt: 1, token: token, subject: nil, traceparent: nil, locks: locks,
             confirm: confirm, report: report)
-        return try await definition(Parameters.type).prepare(Array(try JSONEncoder().encode(parameters)))(context)
+        let definition = definition(Parameters.type)
+        return try await definition.checked(definition.prepare(Array(JSONEncoder().encode(parameters)))(context))
     }
 
     /// Runs a job and returns its decoded output.

@@ -118,7 +118,7 @@ struct Memories: Sendable {
         let output = try await definition.prepare(Array(payload[0].utf8))(
             JobContext(type: definition.type, key: key, attempt: 1, token: 1, subject: nil, traceparent: nil))
         try await pool.script("select gaia.cancel('memory', '\(key)')")
-        return output
+        return try definition.checked(output)
     }
 
     func embedAll() async throws {

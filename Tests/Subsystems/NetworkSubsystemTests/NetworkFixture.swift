@@ -73,7 +73,7 @@ final class NetworkFixture: Sendable {
             limits: limits, confirm: confirm, report: report)
         let payload = Array(try JSONEncoder().encode(parameters))
         let output = try await definition(Parameters.type).prepare(payload)(context)
-        return try JSONDecoder().decode(Output.self, from: Data(output.utf8))
+        return try JSONDecoder().decode(Output.self, from: Data(definition(Parameters.type).checked(output).utf8))
     }
 
     func download(

@@ -44,7 +44,7 @@ private struct ProcessFixture: ~Copyable {
             let type = once ? RunParameters.onceType : RunParameters.type
             let definition = try #require(subsystem.definitions.first { $0.type == type })
             #expect(definition.isRepeatable != once)
-            result = .success(try await definition.prepare(Array(payload.utf8))(context))
+            result = .success(try await definition.checked(definition.prepare(Array(payload.utf8))(context)))
         } catch {
             result = .failure(error)
         }

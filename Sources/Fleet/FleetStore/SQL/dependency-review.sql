@@ -20,6 +20,7 @@ with page as materialized (
             select from gaia.discarded_job f where f.subsystem = d.upstream_subsystem and f.key = d.upstream_key offset 0)
         then 'dropped'
         when u.state in ('discarded', 'indeterminate') then 'blocked'
+        when m.verdict is not null then case when d.always then 'met' else m.verdict end
         when u.state is null and d.state = 'waiting' and d.since < now() - interval '7 days' then 'absent'
         when u.not_before = gaia.never() and d.state = 'waiting' and not d.acyclic then 'unchecked'
         else 'waiting' end, d.state) as verdict
@@ -28,5 +29,15 @@ with page as materialized (
     left join lateral (
         select state, not_before from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
     ) u on true
+    left join lateral (
+        select case
+            when dropped_at is not null then 'dropped'
+            when exists (select from gaia.cancellation c where c.subsystem = l.subsystem and c.key = l.key offset 0) then 'cancelled'
+            else 'blocked' end as verdict
+        from gaia.dead_letter l
+        where u.state is null and subsystem = d.upstream_subsystem and key = d.upstream_key
+          and (dropped_at is null or dropped_at >= d.since or d.state = 'blocked')
+        offset 0
+    ) m on true
 )
 select * from judged where verdict is not null or is_last

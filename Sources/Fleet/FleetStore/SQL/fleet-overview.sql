@@ -12,6 +12,9 @@ select
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     (select count(*) from (select from gaia.scheduled_job where reason = 'held' limit $2) a)::int8 as held,
     (select count(*) from (select from gaia.discarded_job limit $2) d)::int8 as discarded_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $2) b)::int8
+        as blocked_jobs,
+    (select subsystem || '/' || key from gaia.dependency where state = 'blocked' order by subsystem, key limit 1) as blocked_job,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
     (select count(*) from pg_stat_activity where datname = current_database())::int8 as sessions,
     current_setting('max_connections')::int8 as sessions_max

@@ -5,6 +5,9 @@ select
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     (select count(*) from gaia.scheduled_job where reason = 'held')::int8 as held,
     (select count(*) from gaia.discarded_job)::int8 as discarded_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state in ('waiting', 'blocked')) w)::int8
+        as waiting_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked') b)::int8 as blocked_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
     (select count(*) from gaia.worker where state <> 'gone' and mode = 'pull')::int8 as pull_workers,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'pull' and lease_until < now())::int8 as workers_late,

@@ -4,7 +4,8 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     -- A job that waits for other jobs has neither time yet.
     nullif(j.not_before, gaia.never()) as not_before, case when j.deadline_at < gaia.never() then j.deadline_at end as deadline_at,
     j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
-    j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent
+    j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent,
+    gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
 from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s
 cross join lateral (select * from gaia.job where subsystem = s.name and key = $2 offset 0) j
 left join gaia.worker w on w.id = j.worker

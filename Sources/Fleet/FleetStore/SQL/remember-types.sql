@@ -1,5 +1,5 @@
 -- Stores the types that a program has handlers for. If programs differ, the one that started last wins. So the stored types
--- follow an upgrade, and also a rollback.
+-- follow an upgrade, and also a rollback. See also job-types.sql.
 -- $1 subsystems, $2 types, $3 summaries, $4 schemas, $5 attempts at most, $6 timeout of an attempt in ms, $7 repeatable
 with subsystems as (
     insert into gaia.subsystem (name) select s from unnest($1::text[]) s order by s on conflict do nothing

@@ -23,6 +23,20 @@ with now_leading as (
         where c.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
         for update skip locked))
     returning 1
+), dead_letters as (
+    delete from gaia.dead_letter
+    where ctid = any (array(
+        select m.ctid
+        from gaia.dead_letter m
+        where m.at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+          -- As in retain.sql.
+          and not exists (
+            select from gaia.dependency d
+            where d.upstream_subsystem || '/' || d.upstream_key = m.subsystem || '/' || m.key
+              and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
+                not in ('succeeded', 'cancelled'))
+        for update of m skip locked))
+    returning 1
 ), buckets as (
     -- A full bucket means the same as no row. Buckets that were used in the last minute stay.
     delete from gaia.limit_bucket b
@@ -41,4 +55,4 @@ with now_leading as (
     returning 1
 )
 select (select count(*) from workers) + (select count(*) from waiters) + (select count(*) from cancellations)
-    + (select count(*) from buckets) + (select count(*) from closings) as removed
+    + (select count(*) from dead_letters) + (select count(*) from buckets) + (select count(*) from closings) as removed

@@ -28,6 +28,10 @@ with gone as (
 ), discarded as (
     delete from gaia.discarded_job d using (select * from gone order by subsystem, key) g
     where d.subsystem = g.subsystem and d.key = g.key
+), dead_letters as (
+    -- This job has replaced the one whose message was dead-lettered.
+    delete from gaia.dead_letter m using (select * from gone order by subsystem, key) g
+    where m.subsystem = g.subsystem and m.key = g.key
 ), dependencies as (
     delete from gaia.dependency d using gone g where d.subsystem = g.subsystem and d.key = g.key
 )

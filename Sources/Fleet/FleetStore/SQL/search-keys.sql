@@ -15,12 +15,20 @@ with candidate as (
     (select subsystem, key from gaia.discarded_job where $5 = 'discarded' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
     union all
     (select subsystem, key from gaia.scheduled_job where $5 = 'scheduled' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    union
+    (select distinct subsystem, key from gaia.dependency
+        where $5 = 'scheduled' and state in ('waiting', 'blocked') and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    union all
+    (select distinct subsystem, key from gaia.dependency
+        where $5 = 'blocked' and state = 'blocked' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
     order by 1, 2
     limit $4
 )
 select c.subsystem || '/' || c.key as position,
-    ($1 in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state) and j.key = c.key) is true as matches,
-    j.subsystem, j.key, j.type, j.state, j.attempt, j.subject, j.created_at
+    ($1 in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state, w.wait) and j.key = c.key) is true
+        as matches,
+    j.subsystem, j.key, j.type, coalesce(w.wait, j.state) as state, j.attempt, j.subject, j.created_at
 from candidate c
 left join gaia.job j on j.subsystem = c.subsystem and j.key = c.key
+cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
 order by c.subsystem, c.key

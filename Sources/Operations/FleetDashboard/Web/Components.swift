@@ -46,8 +46,8 @@ extension HTML {
     static func state(_ name: String) -> HTML {
         switch name {
         case "succeeded", "done": badge(name, .good)
-        case "discarded", "failed": badge(name, .bad)
-        case "retrying", "indeterminate": badge(name, .warning)
+        case "discarded", "failed", "dead-lettered": badge(name, .bad)
+        case "retrying", "indeterminate", "blocked": badge(name, .warning)
         case "running": badge(name, .active)
         default: badge(name, .note)
         }

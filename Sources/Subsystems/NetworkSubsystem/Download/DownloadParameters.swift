@@ -5,6 +5,7 @@ import RootedFiles
 /// The parameters of `network.download.v1`.
 public struct DownloadParameters: JobParameters {
     public static let type: JobType = "network.download.v1"
+    public static let outputSchema = JSONSchema.inferred(from: DownloadOutput.self)
 
     /// `http://` or `https://`.
     public var url: String

@@ -4,6 +4,7 @@ import NetworkClient
 /// The parameters of `network.probe.v1`.
 public struct ProbeParameters: JobParameters {
     public static let type: JobType = "network.probe.v1"
+    public static let outputSchema = JSONSchema.inferred(from: ProbeOutput.self)
 
     /// A name or an address.
     public var host: String

@@ -5,6 +5,7 @@ import NetworkClient
 /// The parameters of `network.resolve.v1`.
 public struct ResolveParameters: JobParameters {
     public static let type: JobType = "network.resolve.v1"
+    public static let outputSchema = JSONSchema.inferred(from: ResolveOutput.self)
 
     /// An absolute name. For PTR records it can also be an address.
     public var name: String

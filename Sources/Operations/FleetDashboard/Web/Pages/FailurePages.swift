@@ -143,7 +143,8 @@ extension PageContext {
         let (cutoff, limit) = (try cutoff(), FleetOverview.countMax)
         return Action(
             target: "d-\(fingerprint)",
-            question: "Remove all jobs with this cause from the failures? They stay in the ledger as discarded.",
+            question: "Remove all jobs with this cause from the failures? They stay in the ledger as discarded. "
+                + "Jobs that they block are cancelled.",
             destination: "/failures"
         ) {
             let count = try await store.dropDiscarded(.group(fingerprint), before: cutoff, atMost: limit)

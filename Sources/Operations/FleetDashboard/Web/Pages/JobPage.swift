@@ -47,7 +47,7 @@ extension PageContext {
         return WebPage(
             title: PrintableText.escaped(record.identity.key), menu: "/jobs", refresh: isSettled || isLarge ? 10 : 1,
             content: """
-                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.state))</h1><div>\(buttons(job, version(record)))</div></header>
+                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, version(record)))</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
                 \(for: tree.parts, { HTML.section($0.title, branches($0.lines)) })
@@ -77,7 +77,7 @@ extension PageContext {
     private func branches(_ lines: [JobTree.Line]) -> HTML {
         let items = lines.map { line -> HTML in
             var name: HTML = "\(line.job ?? Format.jobs(line.count), max: 120)"
-            if let job = line.job, line.state != "absent" {
+            if let job = line.job, line.state != "absent", line.state != "dead-lettered" {
                 name = "<a href='\(address("/job", ["id": job]))'>\(name)</a>"
             }
             return """
@@ -212,7 +212,9 @@ extension PageContext {
     func drop() throws -> Action {
         let job = try identity()
         return Action(
-            target: job.description, question: "Remove this job from the failures? It stays in the ledger as discarded."
+            target: job.description,
+            question:
+                "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled."
         ) {
             try await store.dropDiscarded(.job(key: job.key, subsystem: job.subsystem)) > 0
                 ? "The job was removed from the failures." : "The job was no longer among the failures."

@@ -11,7 +11,9 @@ extension PageContext {
         if type.isEmpty, let job = JobIdentity(key), try await !store.states(of: [job]).isEmpty {
             (key, type) = (job.key, job.subsystem)
         }
-        let search = JobSearch(key: key, type: type, subject: self["subject"], state: JobState(rawValue: self["state"]))
+        let search = JobSearch(
+            key: key, type: type, subject: self["subject"], state: JobState(rawValue: self["state"]),
+            isBlocked: self["state"] == "blocked")
         let answer = try await store.search(search, after: fields["after"], within: Self.searchTime)
         let known = try await store.knownTypes()
         let names = Array((known.subsystems.sorted() + known.types.sorted()).prefix(Self.rowsMax))
@@ -34,7 +36,7 @@ extension PageContext {
                 <label>Type or subsystem<input name='type' list='types' value='\(type)'></label>
                 <label>Subject<input name='subject' value='\(search.subject)'></label>
                 <label>State<select name='state'><option value=''>any</option>
-                \(HTML.options(JobState.allCases.map(\.rawValue), selected: self["state"]))</select></label>
+                \(HTML.options(JobState.allCases.map(\.rawValue) + ["blocked"], selected: self["state"]))</select></label>
                 <button class='primary'>Search</button><datalist id='types'>\(HTML.options(names))</datalist></form></section>
                 <section aria-label='Results'>\(table)<footer><p class='hint'>\(Self.coverage(search, answer))
                 Not searched: jobs that are still only in a queue, and jobs that retention has deleted.</p>
@@ -47,7 +49,8 @@ extension PageContext {
         switch search.source {
         case .keys: return "Searched \(part) keys with this start."
         case .discarded: return "Searched \(part) failed jobs by key, except those that were dropped or resolved."
-        case .scheduled: return "Searched \(part) jobs that wait for a time, by key."
+        case .scheduled: return "Searched \(part) jobs that wait for a time or for other jobs, by key."
+        case .blocked: return "Searched \(part) blocked jobs by key."
         case .table:
             guard let share = answer.share else { return "Searched the ledger to its end." }
             return "Searched \(share < 0.01 ? "less than 1" : String(Int(share * 100))) % of the ledger. "

@@ -2,6 +2,8 @@ import FleetModel
 
 public struct Greet: JobWithOutput {
     public static let type: JobType = "greeter.greet.v1"
+    public static let schema = JSONSchema.inferred(from: Self.self)
+    public static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     public struct Output: Codable, Sendable {
         public var text: String
@@ -18,6 +20,7 @@ public struct Greet: JobWithOutput {
 
 public struct GreetClass: JobParameters {
     public static let type: JobType = "greeter.greet-class.v1"
+    public static let schema = JSONSchema.inferred(from: Self.self)
 
     public var names: [String]
 

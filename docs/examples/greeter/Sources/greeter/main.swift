@@ -1,8 +1,16 @@
 import FleetClient
 import FleetConfiguration
+import FleetModel
 import FleetMonitoring
+import Foundation
 import Greetings
 import Metrics
+
+// `greeter types` prints the schemas, for `gaia types check`.
+if CommandLine.arguments.last == "types" {
+    print(JSONSchema.catalog(sending: [Greet.self, GreetClass.self]))
+    exit(0)
+}
 
 await FleetService.run("greeter") { settings, logger in
     let monitoring = Monitoring()
