@@ -142,7 +142,8 @@ package final class BrokerTransport: JobTransport {
         return reports
     }
 
-    /// Asks the dispatcher to enqueue the jobs. They all get the trace context of the first.
+    /// Asks the dispatcher to enqueue the jobs, in as many requests as their size needs. Each request has the time limit, and the trace
+    /// context of its first job.
     package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
         var (parts, bytes): ([[JobDocument]], Int) = ([[]], 0)
         for document in documents {

@@ -22,8 +22,8 @@ final class KnownTypesCache: Sendable {
         return types
     }
 
-    /// The known types, recent enough to check these types and subsystems. If one of them is unknown, they are read again, since its worker may
-    /// have just started.
+    /// The known types, recent enough to check these types and subsystems. If one of them is unknown, they are read again, since
+    /// its worker may have just started.
     ///
     /// - Parameter toleratesAge: accept types from the cache however old it is, for requests that must work while the database is
     ///   unreachable.

@@ -282,7 +282,8 @@ public struct JobDefinition: Sendable {
         return definition
     }
 
-    /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the outermost.
+    /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the
+    /// outermost.
     public func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
         var definition = self
         definition.decode = { [decode] payload throws(InvalidParameters) in

@@ -14,6 +14,7 @@ extension JSONSchema {
     /// - Precondition: each enum has raw values and is `CaseIterable`, and no `init(from:)` rejects zeros or empty strings.
     public static func inferred(from type: any Decodable.Type) -> JSONSchema {
         do { return try infer(type) } catch {
+            // This depends only on the type, so it happens at the first start or test. A wrong schema would hide changes.
             fatalError(
                 "cannot infer the JSON Schema of \(type): \(error). Give enums raw values and make them CaseIterable, "
                     + "or write the schema yourself.")

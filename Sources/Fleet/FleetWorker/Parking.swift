@@ -49,6 +49,7 @@ extension Worker {
         guard let own else { return others.contains { $0.isLive } ? untilTaken : configuration.park }
         // What cannot be read here proves nothing, so the other release decides.
         guard let value = try? JSONValue(payload) else { return configuration.park }
+        // The same for a schema that cannot be read: the job is parked, not refused.
         func admits(_ schema: String) -> Bool { (try? JSONValue(Array(schema.utf8)))?.admits(value) ?? true }
         let fitting = others.filter { admits($0.schema) }
         if fitting.isEmpty { return nil }
