@@ -85,20 +85,20 @@ final class Engine: Sendable {
         _ content: WorkUnit.Content, on lease: Lease? = nil, context: WorkUnit.Context = .alone, begin: String? = nil,
         cancellable: Bool = true
     ) async -> WorkUnit.Answer {
-        let ticket = Ticket()
+        if cancellable, Task.isCancelled { return .failure(.cancelled) }
         let began = ContinuousClock.now
-        let answer: WorkUnit.Answer = await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let unit = WorkUnit(content, context: context, begin: begin) { continuation.resume(returning: $0) }
-                if cancellable, ticket.register(unit) { return unit.fail(.cancelled) }
-                post(.submit(unit, on: lease))
-            }
-        } onCancel: {
-            if let unit = ticket.cancel() {
+        let reply = OneShot<WorkUnit.Answer>()
+        let unit = WorkUnit(content, context: context, begin: begin) { reply.set($0) }
+        post(.submit(unit, on: lease))
+        if await reply.wait() == nil {
+            if cancellable {
                 unit.markCancelled()
                 post(.cancel(unit))
             }
+            // A lease is answered without the server, and its caller must return it if it was granted.
+            if !configuration.waitsAfterCancellation, !unit.isLease { return .failure(.abandoned) }
         }
+        let answer = await reply.waitUncancelled()
         if let onAnswer {
             var error: PostgresError?
             if case .failure(let failure) = answer { error = failure }
@@ -131,33 +131,6 @@ final class Engine: Sendable {
             }
         } catch {
             finish(because: PostgresError(kind: .unavailable, message: "\(error)"))
-        }
-    }
-
-    /// Connects the cancellation of a task with its unit, whichever comes first.
-    private final class Ticket: Sendable {
-        private enum State {
-            case empty
-            case registered(WorkUnit)
-            case cancelled
-        }
-        private let state = Mutex(State.empty)
-
-        /// - Returns: whether cancellation came first.
-        func register(_ unit: WorkUnit) -> Bool {
-            state.withLock { state in
-                if case .cancelled = state { return true }
-                state = .registered(unit)
-                return false
-            }
-        }
-
-        func cancel() -> WorkUnit? {
-            state.withLock { state in
-                defer { state = .cancelled }
-                if case .registered(let unit) = state { return unit }
-                return nil
-            }
         }
     }
 }

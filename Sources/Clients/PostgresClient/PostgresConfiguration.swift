@@ -41,6 +41,10 @@ public struct PostgresConfiguration: Sendable {
     public var answerMargin: Duration = .seconds(5)
     /// How long to wait for the end of a cancelled statement. Then its connection is closed.
     public var cancelTimeout: Duration = .seconds(5)
+    /// Whether a cancelled caller waits to learn the outcome of its statement, which takes long if the server hangs. If false,
+    /// it gets ``PostgresError/Kind/outcomeUnknown`` at once. The statement is cancelled in the background, but it can still be
+    /// applied, and a COMMIT is never cancelled. Job handlers need false, because they must end soon after their cancellation.
+    public var waitsAfterCancellation = true
     /// How long closing waits for running statements.
     public var closeTimeout: Duration = .seconds(5)
     public var backoff = PostgresBackoff()

@@ -9,7 +9,7 @@ public struct PostgresError: Error, Sendable, Hashable, CustomStringConvertible 
         case server(sqlState: String)
         /// The connection was lost before the work could take effect. It was not applied.
         case connectionLost
-        /// The connection was lost after sending and before the answer. Check whether the work was applied.
+        /// The connection was lost, or the caller stopped waiting, before the answer. Check whether the work was applied.
         case outcomeUnknown
         /// Cannot connect to the server.
         case unavailable
@@ -101,4 +101,6 @@ public struct PostgresError: Error, Sendable, Hashable, CustomStringConvertible 
     static let readOnly = "25006"
     static let poolClosed = PostgresError(kind: .closed, message: "the connection or pool is closed")
     static let cancelled = PostgresError(kind: .cancelled, message: "the task was cancelled")
+    static let abandoned = PostgresError(
+        kind: .outcomeUnknown, message: "the task was cancelled before the answer arrived")
 }

@@ -83,7 +83,7 @@ public final class PostgresSession: Sendable {
         return result
     }
 
-    /// Not cancellable, because a cancelled caller also needs to know the outcome.
+    /// Sent even if the task is cancelled, and never cancelled on the server.
     private func end(with sql: String, context: WorkUnit.Context) async -> WorkUnit.Answer {
         await engine.run(.calls([.init(sql: sql)]), on: lease, context: context, cancellable: false)
     }

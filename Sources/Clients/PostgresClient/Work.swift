@@ -66,6 +66,8 @@ final class WorkUnit: Sendable {
         return begin != nil || context == .commit
     }
 
+    var isLease: Bool { if case .lease = content { true } else { false } }
+
     func fail(_ error: PostgresError) { complete(.failure(error)) }
 }
 

@@ -111,8 +111,8 @@ final class EventLoop {
     }
 
     private func stop(_ ticket: UInt64, _ cause: ProcessEnd.Cause, isGraceful: Bool) {
-        guard let action = runs[ticket]?.stages.stop(cause, isGraceful: isGraceful, at: .now) else { return }
-        carryOut(ticket, action)
+        if let action = runs[ticket]?.stages.stop(cause, isGraceful: isGraceful, at: .now) { carryOut(ticket, action) }
+        if let run = runs[ticket] { noteDeadline(run.stages.deadline) }
     }
 
     private func carryOut(_ ticket: UInt64, _ action: RunStages.Action) {

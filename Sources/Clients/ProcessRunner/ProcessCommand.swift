@@ -17,6 +17,8 @@ public struct ProcessCommand: Sendable {
     public var timeout: Duration
     /// The time between SIGTERM and SIGKILL.
     public var grace: Duration
+    /// Once the task is cancelled, the grace period ends after this time at the latest. Nil does not shorten it.
+    public var cancellationGrace: Duration?
     public var limits: ProcessLimits
     /// The user to run as; this process's own user if nil.
     public var account: Account?

@@ -15,7 +15,8 @@ final class Run {
     init(_ command: ProcessCommand, _ request: LaunchRequest, _ promise: Promise) {
         control = request.control
         start = .now
-        stages = RunStages(start: start, timeout: command.timeout, grace: command.grace)
+        stages = RunStages(
+            start: start, timeout: command.timeout, grace: command.grace, cancellationGrace: command.cancellationGrace)
         output = OutputReader(request.output, command.output)
         error = OutputReader(request.error, command.error)
         self.promise = promise

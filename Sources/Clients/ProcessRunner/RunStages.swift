@@ -30,18 +30,28 @@ struct RunStages {
     private(set) var cause: ProcessEnd.Cause?
     /// Call ``tick(_:)`` at this time.
     private(set) var deadline: ContinuousClock.Instant
-    private let grace: Duration
+    private let grace, cancellationGrace: Duration
 
-    init(start: ContinuousClock.Instant, timeout: Duration, grace: Duration) {
+    init(start: ContinuousClock.Instant, timeout: Duration, grace: Duration, cancellationGrace: Duration? = nil) {
         deadline = start + timeout
         self.grace = grace
+        self.cancellationGrace = min(grace, cancellationGrace ?? grace)
     }
 
+    /// Can move ``deadline`` even if it returns no action.
+    ///
     /// - Parameter isGraceful: whether it gets SIGTERM and its grace period before SIGKILL.
     mutating func stop(_ cause: ProcessEnd.Cause, isGraceful: Bool, at now: ContinuousClock.Instant) -> Action? {
-        guard stage == .running || (stage == .terminating && !isGraceful) else { return nil }
+        guard stage == .running || stage == .terminating else { return nil }
         self.cause = self.cause ?? cause
-        return isGraceful && grace > .zero ? terminate(now) : kill(now)
+        let grace = cause == .cancelled ? cancellationGrace : grace
+        guard isGraceful, grace > .zero else { return kill(now) }
+        if stage == .terminating {
+            deadline = min(deadline, now + grace)
+            return nil
+        }
+        (stage, deadline) = (.terminating, now + grace)
+        return .terminate
     }
 
     mutating func tick(_ now: ContinuousClock.Instant) -> Action? {
@@ -54,12 +64,6 @@ struct RunStages {
             return .abandon
         case .lost: return nil
         }
-    }
-
-    private mutating func terminate(_ now: ContinuousClock.Instant) -> Action {
-        stage = .terminating
-        deadline = now + grace
-        return .terminate
     }
 
     private mutating func kill(_ now: ContinuousClock.Instant) -> Action {

@@ -26,17 +26,20 @@ extension FleetStore {
     }
 
     /// What happens to a message in `gaia.dead`.
-    package enum DeadLetterChange: Sendable { case added, dropped, replayed }
+    package enum DeadLetterChange: Sendable {
+        case added, dropped
+        /// The broker has confirmed a copy that was published after this time, by the database's clock.
+        case replayed(since: PostgresTimestamp)
+    }
 
-    /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you move the messages.
+    /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
     package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
         if jobs.isEmpty { return }
-        let statement =
-            switch change {
-            case .added: SQL.deadLetterNote
-            case .dropped: SQL.deadLetterDrop
-            case .replayed: SQL.deadLetterForget
-            }
-        try await pool.execute(statement, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
+        let names: [PostgresValue] = [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]
+        switch change {
+        case .added: try await pool.execute(SQL.deadLetterNote, names)
+        case .dropped: try await pool.execute(SQL.deadLetterDrop, names)
+        case .replayed(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
+        }
     }
 }

@@ -120,8 +120,10 @@ package final class LedgerWorkflows: JobWorkflows {
             text(next?.subsystem), text(next?.key), .bool(always),
         ]
         // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
+        let (ended, end) = AsyncStream.makeStream(of: Never.self)
         let write = lastWrite.withLock { last in
             let task = Task { [previous = last] () -> String in
+                defer { end.finish() }
                 _ = await previous?.result
                 try Task.checkCancellation()
                 return try await self.execute(SQL.fanOut, arguments).only().get(0)
@@ -129,11 +131,13 @@ package final class LedgerWorkflows: JobWorkflows {
             last = task
             return task
         }
-        let answer = try await withTaskCancellationHandler {
-            try await write.value
-        } onCancel: {
+        // A cancelled handler does not wait for the writes of other handlers.
+        for await _ in ended {}
+        if Task.isCancelled {
             write.cancel()
+            throw CancellationError()
         }
+        let answer = try await write.value
         let name = next?.description ?? ""
         switch answer {
         case "enqueued": return

@@ -131,9 +131,12 @@ public final class Worker: Service {
         database.acquireTimeout = min(database.acquireTimeout, configuration.lease / Lease.renewals)
         // One job whose row is locked must not block the others of its batch.
         database.lockTimeout = min(database.lockTimeout, .seconds(1))
+        var pooled = FleetStore.keyed(database)
+        // Handlers use this pool too. If the database hangs, they must still end before the lease does.
+        pooled.waitsAfterCancellation = false
         let took = Timer(label: "gaia_database_seconds", dimensions: [("part", "worker")], factory: metrics)
         pool = PostgresPool(
-            configuration: FleetStore.keyed(database), logger: logger,
+            configuration: pooled, logger: logger,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         store = FleetStore(pool: pool)
         liveness = LivenessLock(database: database, lease: configuration.lease, logger: logger)

@@ -310,7 +310,7 @@ public struct ChaosRun: Sendable {
                         $0.reason, Workload.key(ofWireKey: $0.key ?? ""),
                         String(decoding: $0.delivery.body, as: UTF8.self)
                     )
-                }, leftInQueues: try await leftInQueues(observer),
+                }, leftInQueues: try await leftForGood(observer),
                 deadlocks: try await observer.deadlocks(), epoch: epoch,
                 live: try await fleet.live.settle(within: options.settleLimit))
             return ChaosReport(options, evidence, isSettled: isSettled, failure: failure)
@@ -411,6 +411,20 @@ public struct ChaosRun: Sendable {
     private func replayUnroutable(_ observer: Observer) async throws {
         let messages = try await observer.drain(FleetBroker.unroutableQueue).compactMap(\.original)
         try await AMQPPublisher.publishOnce(messages, observer.amqp, logger: logger)
+    }
+
+    /// The messages that stay in the queues. One count is not enough: a repeat of a job that has ended can still be on its way,
+    /// and a message that is parked again and again is in no queue for a moment.
+    private func leftForGood(_ observer: Observer) async throws -> Int {
+        let deadline = ContinuousClock.now + Self.quiet * 2
+        var emptyCounts = 0
+        while emptyCounts < 4 {
+            let left = try await leftInQueues(observer)
+            if left > 0, ContinuousClock.now > deadline { return left }
+            emptyCounts = left > 0 ? 0 : emptyCounts + 1
+            try await Task.sleep(for: .milliseconds(500))
+        }
+        return 0
     }
 
     private func leftInQueues(_ observer: Observer) async throws -> Int {

@@ -94,6 +94,9 @@ package enum BuiltInSubsystems {
                 }
             ) { parts in
                 var settings = try parts.settings.settings(ProcessSettings.self)
+                // After a lost lease, handlers have a fifth of the lease to end. Killing the program needs some of that time.
+                let lease = try parts.settings.settings(WorkerSettings.self).lease
+                settings.cancellationGrace = min(settings.cancellationGrace, lease / 10)
                 if case .named = settings.user {
                     settings.isUserShared = try settings.user == parts.settings.settings(BrowserSettings.self).pool.user
                 }
@@ -234,6 +237,7 @@ extension FleetConfiguration {
     fileprivate func handlerPool() throws -> OnDemand<PostgresPool> {
         var configuration = FleetStore.keyed(try database("gaia handlers"))
         configuration.poolSize = 2
+        configuration.waitsAfterCancellation = false
         // A worker that hangs must not keep its locks.
         configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"
         return OnDemand(idleTime: UsabilitySubsystem.timeout * 2) { [configuration, logger] in

@@ -177,19 +177,17 @@ extension DeadSession {
         return count
     }
 
-    /// Acknowledges each message only after the broker has confirmed its copy.
+    /// Changes nothing about a message until the broker has confirmed its copy. So this process can die at any step.
     private func publish(
         _ found: ArraySlice<(message: DeadLetter, group: String)>, _ publisher: AMQPPublisher
     ) async throws -> Int {
-        try await store.noteDeadLetters(.replayed, of: found.compactMap(\.message.identity))
+        let begin = try await store.now()
         let outcomes = await publisher.publish(found.compactMap(\.message.original))
-        for ((message, _), outcome) in zip(found, outcomes) where outcome == .confirmed {
-            try await broker.acknowledge(message.delivery.tag)
-        }
+        let confirmed = zip(found, outcomes).filter { $1 == .confirmed }.map(\.0.message)
+        try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
+        for message in confirmed { try await broker.acknowledge(message.delivery.tag) }
         let failed = outcomes.filter { $0 != .confirmed }
         if let failure = failed.first {
-            let left = zip(found, outcomes).filter { $1 != .confirmed }.compactMap(\.0.message.identity)
-            try await store.noteDeadLetters(.added, of: left)
             let reason =
                 switch EnqueueOutcome(failure) {
                 case .failed(let text), .unknown(let text): text

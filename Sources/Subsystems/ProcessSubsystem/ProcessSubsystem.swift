@@ -87,6 +87,7 @@ public struct ProcessSubsystem: Subsystem {
         _ parameters: RunParameters, _ context: JobContext, _ exitPolicy: ExitPolicy
     ) async throws -> RunOutput {
         var command = try await command(parameters, context)
+        command.cancellationGrace = settings.cancellationGrace
         let stdout = try await sink(parameters.stdoutFile, context)
         let stderr = try await sink(parameters.stderrFile, context)
         if let stdout { command.output = .stream { try await stdout.write($0) } }

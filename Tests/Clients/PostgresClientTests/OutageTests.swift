@@ -200,6 +200,46 @@ struct OutageTests {
         }
     }
 
+    enum Step: CaseIterable { case statement, transaction, commit }
+
+    @Test(
+        "Without waitsAfterCancellation a cancelled caller does not wait for a hanging server", arguments: Step.allCases
+    )
+    func cancelledWhilePaused(at step: Step) async throws {
+        try await withServer { server, url in
+            try await withPool(url, size: 1, { $0.waitsAfterCancellation = false }) { pool in
+                try await pool.script("create table t (id int primary key)")
+                let isPaused = Signal()
+                @Sendable func pause() async throws {
+                    try await server.pause()
+                    isPaused.set()
+                }
+                let caller = Task {
+                    if step == .statement {
+                        try await pause()
+                        try await pool.execute(insert, [.int32(1)])
+                    } else {
+                        try await pool.withTransaction { session in
+                            try await session.execute(insert, [.int32(1)])
+                            try await pause()
+                            if step == .transaction { try await session.execute(insert, [.int32(2)]) }
+                        }
+                    }
+                }
+                try await eventually("it was sent") { isPaused.isSet && pool.status.busy == 1 }
+                caller.cancel()
+                let error = try await failure { try await caller.value }
+                // Inside a transaction the cancellation can come before the second statement is sent.
+                #expect(error.message.hasPrefix("the task was cancelled"), "\(error)")
+                #expect(error.kind == .outcomeUnknown || step == .transaction)
+                try server.resume()
+                // The only connection returns to the pool, outside a transaction.
+                let rows = try await retrying("an answer") { try await pool.execute(count)[0].get(0, as: Int.self) }
+                if step != .statement { #expect(rows == (step == .commit ? 1 : 0)) }
+            }
+        }
+    }
+
     @Test("close() does not wait for a hanging server")
     func closeWhilePaused() async throws {
         try await withServer { server, url in

@@ -21,6 +21,21 @@ struct RunStagesTests {
         #expect(stages.tick(start + .seconds(1000)) == nil)
     }
 
+    @Test("A cancellation shortens the grace period, also if it has begun, and never makes it longer")
+    func cancellation() {
+        var cancelled = RunStages(
+            start: start, timeout: .seconds(10), grace: .seconds(60), cancellationGrace: .seconds(3))
+        var timedOut = cancelled
+        #expect(cancelled.stop(.cancelled, isGraceful: true, at: start) == .terminate)
+        #expect(cancelled.deadline == start + .seconds(3))
+        #expect(timedOut.tick(start + .seconds(10)) == .terminate)
+        #expect(timedOut.deadline == start + .seconds(70))
+        for second in [11, 12] {
+            #expect(timedOut.stop(.cancelled, isGraceful: true, at: start + .seconds(second)) == nil)
+            #expect(timedOut.deadline == start + .seconds(14))
+        }
+    }
+
     @Test("The first cause is kept, and a run without a grace period is killed at once")
     func stops() {
         var stages = stages()

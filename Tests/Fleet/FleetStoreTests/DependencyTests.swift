@@ -132,7 +132,13 @@ struct DependencyTests {
             let context = ledger.context("callback", try await ledger.own("callback", by: ledger.worker()))
             #expect(try await context.upstream("test/bad").state == .discarded)
 
-            try await ledger.store.noteDeadLetters(.replayed, of: bad)
+            // The copy is dead-lettered before the replay has noted its success.
+            let begin = try await ledger.store.now()
+            try await ledger.store.noteDeadLetters(.added, of: bad)
+            try await ledger.store.noteDeadLetters(.replayed(since: begin), of: bad)
+            #expect(try await context.upstream("test/bad").state == .discarded)
+
+            try await ledger.store.noteDeadLetters(.replayed(since: ledger.store.now()), of: bad)
             try await ledger.add("second callback", after: [Upstream("test/bad", always: true)])
             #expect(try await ledger.reviewed("second callback") == "waiting")
             #expect(try await ledger.record("early").wait == "waiting")

@@ -25,6 +25,28 @@ struct CrashTests {
         }
     }
 
+    @Test("A program that ignores SIGTERM is killed before a lost lease ends", arguments: [false, true])
+    func slowProgram(hasTimedOut: Bool) async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                let settings = ["GAIA_PROCESS_EXECUTABLES": "/bin/sh", "GAIA_WORKER_LEASE_MS": "20000"]
+                let worker = try await programs.serve("worker", "worker", settings)
+                let mark = "/tmp/gaia-trapped-\(fleet.place.name)"
+                defer { unlink(mark) }
+                let trap = hasTimedOut ? "trap ': >\(mark)' TERM" : "trap '' TERM; : >\(mark)"
+                let payload = """
+                    {"executable": "/bin/sh", "arguments": ["-c", "\(trap); while :; do /bin/sleep 1000; done"],
+                     "timeout_ms": \(hasTimedOut ? 5_000 : 600_000), "grace_ms": 60000}
+                    """
+                try await fleet.enqueue([Job(type: "process.run-once.v1", key: "k", payload: Array(payload.utf8))])
+                try await eventually("the program to ignore SIGTERM") { access(mark, F_OK) == 0 }
+                try await fleet.store.pool.script("delete from gaia.worker")
+                #expect(try await worker.awaitOutput(containing: "claims jobs again", within: testTimeout))
+                #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+            }
+        }
+    }
+
     @Test("A worker whose row was deleted continues with a new epoch")
     func rowGone() async throws {
         let recorder = Recorder()

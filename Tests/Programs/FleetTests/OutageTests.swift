@@ -4,6 +4,7 @@ import FleetModel
 import FleetStack
 import FleetTestKit
 import Glibc
+import PostgresClient
 import TestSupport
 import Testing
 
@@ -86,6 +87,61 @@ struct OutageTests {
                         try await servers.database.startAgain()
                     },
                 ])
+        }
+    }
+
+    @Test("Handlers that wait for a hanging database end when the lease is lost, so their workers do not have to exit")
+    func hangingDatabase() async throws {
+        let calls: [String: @Sendable (JobContext) async throws -> Void] = [
+            "confirm": { try await $0.confirmClaim() },
+            "read": { try await $0.forEachUpstream { _ in } },
+            "write-1": { try await $0.enqueue([Job(Work(), key: "child-1")]) },
+            "write-2": { try await $0.enqueue([Job(Work(), key: "child-2")]) },
+        ]
+        let (recorder, isPaused) = (Recorder(), Gate())
+        let calling = Work.definition(recorder) { _, context in
+            try await isPaused.pass(within: testTimeout)
+            try await calls[context.key]?(context)
+            return ""
+        }
+        // Handlers get a fifth of the lease to end. That is less than a cancelled statement can take.
+        let lease = Duration.seconds(15)
+        try await use { servers, place in
+            try await TestFleet.use(place, dispatchers: 1, definitions: [calling], configure: { $0.lease = lease }) {
+                fleet in
+                try await ProgramGroup.use(environment: place.environment) { programs in
+                    // Built-in handlers have another pool.
+                    let settings = [
+                        "GAIA_WORKER_SUBSYSTEMS": "memory", "GAIA_WORKER_LEASE_MS": "\(lease.milliseconds)",
+                    ]
+                    let builtIn = try await programs.serve("worker", "built-in", settings)
+                    for key in calls.keys {
+                        try await fleet.enqueue(Work(), key: key)
+                        try await recorder.awaitRun(of: key)
+                    }
+                    try await fleet.store.pool.withConnection { session in
+                        try await session.script("begin; lock table gaia.memory")
+                        let memory = Array(#"{"user": "ada", "content": "Has a cat"}"#.utf8)
+                        try await fleet.enqueue([Job(type: "memory.store.v1", key: "cat", payload: memory)])
+                        let waiters = PostgresStatement(
+                            name: "waiters",
+                            sql: "select from pg_locks where not granted and relation = 'gaia.memory'::regclass")
+                        try await eventually("the handler to wait") { try await !session.execute(waiters).isEmpty }
+                        try await servers.database.pause()
+                        do {
+                            defer { #expect(throws: Never.self) { try servers.database.resume() } }
+                            isPaused.open()
+                            #expect(try await builtIn.awaitOutput(containing: "lease lost", within: testTimeout))
+                            #expect(try await builtIn.stop(grace: .seconds(60)) == .exited(0))
+                            try await recorder.wait(for: "all handlers to end") { $0.allSatisfy { $0.end != nil } }
+                        }
+                        try await session.script("rollback")
+                    }
+                }
+                for key in calls.keys + ["child-1", "child-2"] {
+                    try await eventually("\(key) to succeed") { try await fleet.job(key)?.state == "succeeded" }
+                }
+            }
         }
     }
 

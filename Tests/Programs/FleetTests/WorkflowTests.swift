@@ -173,24 +173,42 @@ struct WorkflowTests {
         }
     }
 
-    /// Makes the leader wait at a trigger, and kills it there.
+    @Test("If 'gaia dead replay' is killed when it notes the replay, the message has been published")
+    func killedReplay() async throws {
+        try await TestFleet.use(definitions: [Work.definition(Recorder())]) { fleet in
+            try await fleet.enqueue([Job(type: Work.type, key: "bad", payload: Array(#"{"text": 1}"#.utf8))])
+            try await eventually("a dead letter") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+            try await fleet.stopFirstWorker()
+            try await kill(at: "delete on gaia.dead_letter for each row", commits: true, fleet.store.pool) {
+                try Program.start(Program.gaia, ["dead", "replay", "test/bad"], environment: fleet.place.environment)
+            }
+            try await eventually("the copy") { try await fleet.leftover() == 1 }
+            try await eventually("the original") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+        }
+    }
+
+    /// Makes the process that `start` returns wait at a trigger, and kills it there.
     ///
     /// - Parameter commits: whether the statement that it has sent still commits.
     private func kill(
-        _ leader: ChildProcess, at step: String, commits: Bool, _ pool: PostgresPool,
-        after start: () async throws -> Void
+        at step: String, commits: Bool, _ pool: PostgresPool, after start: () async throws -> ChildProcess
     ) async throws {
         let waiting = "from pg_stat_activity where datname = current_database() and wait_event = 'advisory'"
         func waiters() async throws -> Int {
             try await pool.execute(PostgresStatement(name: "waiters", sql: "select \(waiting)")).count
         }
-        try await pool.script("create constraint trigger stop after \(step) execute function stop()")
+        try await pool.script(
+            """
+            create or replace function stop() returns trigger language plpgsql
+            as 'begin perform pg_advisory_xact_lock(28); return null; end';
+            create constraint trigger stop after \(step) execute function stop()
+            """)
         try await pool.withTransaction { session in
             try await session.script("select pg_advisory_xact_lock(28)")
-            try await start()
+            let process = try await start()
             try await eventually("the trigger after \(step)") { try await waiters() > 0 }
-            try leader.signal(SIGKILL)
-            #expect(await leader.exitStatus(within: testTimeout) == .signalled(SIGKILL))
+            try process.signal(SIGKILL)
+            #expect(await process.exitStatus(within: testTimeout) == .signalled(SIGKILL))
             if !commits { try await pool.script("select pg_terminate_backend(pid, 30000) \(waiting)") }
         }
         try await pool.script(
@@ -221,11 +239,6 @@ struct WorkflowTests {
         }
         try await TestFleet.use(definitions: [deciding]) { fleet in
             let pool = fleet.store.pool
-            try await pool.script(
-                """
-                create function stop() returns trigger language plpgsql
-                as 'begin perform pg_advisory_xact_lock(28); return null; end'
-                """)
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 var leader = try await programs.serve("dispatcher", "leader")
                 for (index, step) in steps.enumerated() {
@@ -238,9 +251,10 @@ struct WorkflowTests {
                         select gaia.enqueue_after(
                             '[{"job": "test/\(next)", "always": true}]', 'test.work.v1', '{"text": ""}', '\(last)');
                         """)
-                    try await kill(leader, at: step.write, commits: commits, pool) {
+                    try await kill(at: step.write, commits: commits, pool) {
                         if step.upstream == "cancel" { _ = try await fleet.store.cancel(identity, reason: "no") }
                         try await fleet.enqueue(Work(step.upstream), key: first)
+                        return leader
                     }
                     leader = try await programs.serve("dispatcher", "leader-\(index)")
                     if step.upstream == "fail" {
