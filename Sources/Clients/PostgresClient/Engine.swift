@@ -95,7 +95,7 @@ final class Engine: Sendable {
                 unit.markCancelled()
                 post(.cancel(unit))
             }
-            // A lease is answered without the server, and its caller must return it if it was granted.
+            // A request for a connection is answered at once. Wait for that: a granted connection must be returned.
             if !configuration.waitsAfterCancellation, !unit.isLease { return .failure(.abandoned) }
         }
         let answer = await reply.waitUncancelled()

@@ -119,8 +119,8 @@ package final class LedgerWorkflows: JobWorkflows {
             .text("[\(jobs.map(\.line).joined(separator: ","))]"), .text(after.document),
             text(next?.subsystem), text(next?.key), .bool(always),
         ]
-        // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
         let (ended, end) = AsyncStream.makeStream(of: Never.self)
+        // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
         let write = lastWrite.withLock { last in
             let task = Task { [previous = last] () -> String in
                 defer { end.finish() }
@@ -131,7 +131,7 @@ package final class LedgerWorkflows: JobWorkflows {
             last = task
             return task
         }
-        // A cancelled handler does not wait for the writes of other handlers.
+        // Unlike `write.value`, this ends on cancellation. So a cancelled handler does not wait for the writes of others.
         for await _ in ended {}
         if Task.isCancelled {
             write.cancel()

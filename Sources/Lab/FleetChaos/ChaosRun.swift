@@ -310,7 +310,7 @@ public struct ChaosRun: Sendable {
                         $0.reason, Workload.key(ofWireKey: $0.key ?? ""),
                         String(decoding: $0.delivery.body, as: UTF8.self)
                     )
-                }, leftInQueues: try await leftForGood(observer),
+                }, leftInQueues: try await stuckInQueues(observer),
                 deadlocks: try await observer.deadlocks(), epoch: epoch,
                 live: try await fleet.live.settle(within: options.settleLimit))
             return ChaosReport(options, evidence, isSettled: isSettled, failure: failure)
@@ -415,7 +415,7 @@ public struct ChaosRun: Sendable {
 
     /// The messages that stay in the queues. One count is not enough: a repeat of a job that has ended can still be on its way,
     /// and a message that is parked again and again is in no queue for a moment.
-    private func leftForGood(_ observer: Observer) async throws -> Int {
+    private func stuckInQueues(_ observer: Observer) async throws -> Int {
         let deadline = ContinuousClock.now + Self.quiet * 2
         var emptyCounts = 0
         while emptyCounts < 4 {

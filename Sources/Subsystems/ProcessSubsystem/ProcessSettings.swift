@@ -10,7 +10,8 @@ public struct ProcessSettings: SettingGroup {
     public var isUserShared = false
     public var timeoutMax: Duration = .seconds(3_600)
     public var graceMax: Duration = .seconds(60)
-    /// The longest grace period of a job that is cancelled. Its program must end before another worker can start the job.
+    /// The longest grace period of a job that is cancelled. Its program must end before another worker can start the job,
+    /// so use at most a tenth of the worker's lease. `gaia worker` does that.
     public var cancellationGrace: Duration = .seconds(3)
     public var outputBytesMax = 64 << 10
     public var memoryBytesMax = 1 << 30
