@@ -4,7 +4,7 @@ import FleetModel
 public struct JobOptions: Sendable, Equatable {
     /// How long to wait before the job runs. A delay needs a running dispatcher.
     public var delay: Duration?
-    /// How long the job may take in total, from its first claim or its due time.
+    /// How long the job may take in total, from its first claim.
     public var deadline: Duration?
     /// The maximum number of attempts, from 1 to 1,000.
     public var attemptsMax: Int?

@@ -14,8 +14,8 @@ public struct Job: Sendable, Equatable {
     public var subject: String?
     /// The W3C trace context of the caller.
     public var traceparent: String?
-    /// How long the job may take in total, including all retries. The time runs from the first claim, or from the due time of a
-    /// delayed job. Nil means no limit. The type's timeout still applies to each attempt.
+    /// How long the job may take in total, including all retries. The time runs from the first claim. Nil means no limit.
+    /// The type's timeout still applies to each attempt.
     public var deadline: Duration?
     /// The maximum number of attempts. If nil, the type's retry policy decides.
     public var attemptsMax: Int?

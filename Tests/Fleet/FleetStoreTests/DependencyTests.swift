@@ -212,14 +212,12 @@ struct DependencyTests {
             try await ledger.end("b", isIndeterminate ? .markIndeterminate(Self.failure) : .discard(Self.failure))
             _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
             _ = try await ledger.store.resolve(Ledger.identity("b"), as: .retry, reason: "")
-            #expect(
-                try await ledger.lines("select (deadline_at - replayed_at)::text from gaia.job where key = 'b'") == [
-                    "01:00:00"
-                ])
+            #expect(try await ledger.record("b").deadlineAt == nil)
+            #expect(try await ledger.own("b", by: ledger.worker()).remaining == .seconds(3_600))
         }
     }
 
-    @Test("The deadline counts from the release, and a delay still holds")
+    @Test("A release does not start the deadline, and a delay still holds")
     func times() async throws {
         try await Ledger.with { ledger in
             try await ledger.pool.script(
@@ -231,7 +229,7 @@ struct DependencyTests {
             #expect(try await ledger.reviewed("now") == "due")
             let times = try await ledger.lines(
                 """
-                select concat_ws(' ', j.key, j.deadline_at - j.not_before, j.not_before > a.finished_at,
+                select concat_ws(' ', j.key, j.deadline, j.deadline_at, j.not_before > a.finished_at,
                     j.not_before = j.created_at + interval '5 hours', s.due_at = j.not_before)
                 from gaia.job j join gaia.scheduled_job s using (key), gaia.job a where a.key = 'a' order by 1
                 """)

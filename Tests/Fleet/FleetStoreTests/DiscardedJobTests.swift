@@ -48,7 +48,7 @@ struct DiscardedJobTests {
                 """
                 insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'stop');
                 update gaia.job set created_at = now() - interval '30 days',
-                    deadline_at = now() - interval '29 days', replayed_at = null;
+                    deadline = '1 day', deadline_at = now() - interval '29 days', replayed_at = null;
                 """)
             #expect(try await ledger.store.replay([(Ledger.identity("k"), nil)]) == [.replayed])
             #expect(try await ledger.store.discardedGroups().isEmpty)

@@ -247,7 +247,8 @@ struct SQLEnqueueTests {
             let record = try await ledger.record("k")
             #expect((record.state, record.attemptsMax, record.isUrgent) == ("scheduled", 3, true))
             #expect((record.replyTo, record.correlationID, record.subject) == ("r", "c", "s"))
-            #expect(record.deadlineAt != nil && record.backoff == "fixed 1s" && record.producer == "sql")
+            #expect(try await ledger.lines("select deadline::text from gaia.job") == ["00:01:00"])
+            #expect(record.deadlineAt == nil && record.backoff == "fixed 1s" && record.producer == "sql")
         }
     }
 }

@@ -27,7 +27,7 @@ struct ScheduledJobTests {
             #expect((.seconds(590) ... .seconds(600)).contains(try #require(try await ledger.store.nextDue())))
             let record = try await ledger.record("k")
             #expect((record.state, record.attempt, record.attemptsMax, record.token) == ("scheduled", 0, 3, 0))
-            #expect(record.deadlineAt != nil)
+            #expect(record.deadlineAt == nil, "it starts with the first claim")
             try await ledger.passTime(of: "k")
             #expect(try await ledger.store.nextDue() == .zero)
             let due = try #require(try await ledger.store.due(atMost: 10).first)

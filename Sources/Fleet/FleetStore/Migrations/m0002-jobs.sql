@@ -41,9 +41,11 @@ create table gaia.job (
     not_before timestamptz,
     -- When a delayed job was first due. Its age counts from then.
     due_at timestamptz,
+    -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
+    deadline interval,
     deadline_at timestamptz,
     claimed_at timestamptz,
-    -- When an operator ran the job again. Its age and its deadline count from then.
+    -- When an operator ran the job again. Its age counts from then.
     replayed_at timestamptz,
     finished_at timestamptz,
 
@@ -172,6 +174,19 @@ end $$;
 create trigger job_end before update on gaia.job
 for each row when (new.state = 'cancelled' and new.finished_at is null) execute function gaia.keep_end();
 revoke execute on function gaia.keep_end from public;
+
+-- A deadline starts when a worker first claims the job. So a delay, a pause, a backlog or an upstream job does not use it up. To
+-- start it again, as a replay does, clear deadline_at.
+create function gaia.start_deadline() returns trigger
+language plpgsql as $$
+begin
+    new.deadline_at := now() + new.deadline;
+    return new;
+end $$;
+create trigger job_deadline before insert or update on gaia.job
+for each row when (new.deadline is not null and new.deadline_at is null and new.state = 'running')
+execute function gaia.start_deadline();
+revoke execute on function gaia.start_deadline from public;
 
 -- Adds an error to a job's errors. Of more than 50 it keeps the first 49 and the last: some jobs fail without end, such as one
 -- that is throttled every minute, and each update copies them all.

@@ -72,10 +72,10 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline_at, backoff, urgent)
+            not_before, deadline, backoff, urgent)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
-            'sql', now() + delay, now() + delay + deadline, backoff, urgent)
+            'sql', now() + delay, deadline, backoff, urgent)
         on conflict on constraint job_pkey do nothing
         returning true into made;
         exit when made;
@@ -158,8 +158,7 @@ begin
     end if;
     update gaia.job
     set state = 'queued', token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null,
-        not_before = null, progress = null, replayed_at = now(),
-        deadline_at = now() + (deadline_at - coalesce(replayed_at, created_at)),
+        not_before = null, progress = null, replayed_at = now(), deadline_at = null,
         payload = coalesce(the_payload, payload),
         payload_hash = sha256(convert_to(coalesce(the_payload, payload), 'UTF8')),
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'replayed', 'code', 'replayed', 'message',
@@ -203,10 +202,9 @@ begin
         attempts_max = case decision when 'retry' then greatest(attempts_max, attempt + 1) else attempts_max end,
         output = case decision when 'succeeded' then coalesce(the_output, 'null') end,
         finished_at = case decision when 'retry' then null else now() end,
-        -- As for a replayed job, the time to its deadline starts again.
+        -- As for a replayed job, its age and its deadline start again.
         replayed_at = case decision when 'retry' then now() else replayed_at end,
-        deadline_at = case decision when 'retry' then now() + (deadline_at - coalesce(replayed_at, created_at))
-            else deadline_at end,
+        deadline_at = case when decision <> 'retry' then deadline_at end,
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message',
             left('resolved by an operator: ' || decision || coalesce(', ' || nullif(the_reason, ''), ''), 500),
             'attempt', attempt, 'worker', '', 'at', now()))

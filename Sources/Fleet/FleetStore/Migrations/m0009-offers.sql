@@ -97,11 +97,11 @@ begin
     select * into rules from gaia.pull_subsystem p where p.name = subsystem;
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent,
-        producer, deadline_at, repeatable, backoff, urgent)
+        producer, deadline, repeatable, backoff, urgent)
     values (
         subsystem, key, type, 'queued', coalesce(nullif(attempts_max, 0), rules.attempts_max, 0), payload,
         sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id, subject, traceparent, producer,
-        now() + deadline_ms * interval '1 millisecond',
+        deadline_ms * interval '1 millisecond',
         rules.repeatable is not false and not exists (select from gaia.job_type t where t.name = type and not t.repeatable),
         backoff, urgent)
     on conflict on constraint job_pkey do update

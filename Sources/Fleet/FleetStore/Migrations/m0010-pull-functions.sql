@@ -264,18 +264,19 @@ begin
         select * into stored from gaia.job where subsystem = chosen.subsystem and key = chosen.key;
         continue when stored.state <> 'queued';
         if stored.deadline_at <= now() then
-            perform gaia.discard_queued(stored.subsystem, stored.key, 'deadline', 'the job did not start before its deadline');
+            perform gaia.discard_queued(stored.subsystem, stored.key, 'deadline', 'the job did not finish before its deadline');
             continue;
         end if;
         update gaia.job
         set state = 'running', attempt = attempt + 1, token = token + 1, worker = the_worker, epoch = the_epoch,
             claimed_at = now(), alone = chosen.alone
-        where subsystem = chosen.subsystem and key = chosen.key;
+        where subsystem = chosen.subsystem and key = chosen.key
+        returning * into stored;
         -- Left over if a Swift worker took the job from a dead pull worker, between two switches.
         delete from gaia.pull_claim where subsystem = chosen.subsystem and key = chosen.key;
         insert into gaia.pull_claim (subsystem, key, worker, epoch, token, request, alone, paths, prefixes, limit_ms, deadline_ms)
         values (
-            chosen.subsystem, chosen.key, the_worker, the_epoch, stored.token + 1, the_request, chosen.alone, chosen.paths,
+            chosen.subsystem, chosen.key, the_worker, the_epoch, stored.token, the_request, chosen.alone, chosen.paths,
             chosen.prefixes,
             coalesce((select p.claim_limit_ms from gaia.pull_subsystem p where p.name = chosen.subsystem), 600000),
             extract(epoch from stored.deadline_at - now()) * 1000)

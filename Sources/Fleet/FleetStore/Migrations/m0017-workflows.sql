@@ -118,8 +118,8 @@ language sql stable as $$
             offset 0))
 $$;
 
--- Turns a job that this transaction has just scheduled into a waiting job. Until its release, due_at keeps the end of its delay,
--- and its deadline keeps its distance from not_before. Returns false, and deletes the job, if it would close a cycle.
+-- Turns a job that this transaction has just scheduled into a waiting job. Until its release, due_at keeps the end of its delay.
+-- Returns false, and deletes the job, if it would close a cycle.
 create function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 begin
@@ -130,10 +130,7 @@ begin
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
         return false;
     end if;
-    update gaia.job
-    set not_before = gaia.never(), due_at = not_before,
-        deadline_at = gaia.never() + extract(epoch from deadline_at - not_before) * interval '1 second'
-    where subsystem = the_subsystem and key = the_key;
+    update gaia.job set not_before = gaia.never(), due_at = not_before where subsystem = the_subsystem and key = the_key;
     return true;
 end $$;
 
@@ -287,13 +284,12 @@ begin
             'job', job.type, 'key', the_key, 'for', job.subject, 'upstream', cause.upstream)));
     end if;
 
-    if not exists (
-        select from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')) then
+    -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.
+    perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
+    order by upstream_subsystem desc, upstream_key desc limit 1;
+    if not found then
         release_at := greatest(now(), job.due_at);
-        update gaia.job
-        set not_before = release_at, due_at = null,
-            deadline_at = release_at + extract(epoch from deadline_at - not_before) * interval '1 second'
-        where subsystem = the_subsystem and key = the_key;
+        update gaia.job set not_before = release_at, due_at = null where subsystem = the_subsystem and key = the_key;
         -- A parked repeat may have added the row.
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, release_at, 'scheduled')
         on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'scheduled', worker = null, epoch = null;

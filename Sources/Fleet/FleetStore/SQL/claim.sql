@@ -16,12 +16,12 @@ with arrived as (
 ), taken as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
-        correlation_id, subject, traceparent, producer, claimed_at, deadline_at, repeatable, backoff, urgent, finished_at,
+        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, finished_at,
         errors)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
         case when a.is_cancelled then 0 else 1 end, a.attempts_max, 1, $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
-        now() + a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent,
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent,
         case when a.is_cancelled then now() end,
         case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null))
             else '[]' end

@@ -3,7 +3,7 @@
 select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as not_before, j.not_before <= now() as may_run,
     (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
     j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
-    case when j.deadline_at < gaia.never() then j.deadline_at end as deadline_at, j.deadline_at <= now() as is_late,
+    j.deadline_at, j.deadline_at <= now() as is_late,
     j.crashes, j.urgent, j.type,
     w.name as worker, w.state as worker_state,
     (select q.question from gaia.pull_worker q where q.worker = w.id and q.answer is null) as question,

@@ -12,10 +12,10 @@ with arrived as (
 ), held as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent,
-        producer, not_before, deadline_at, repeatable, backoff, urgent)
+        producer, not_before, deadline, repeatable, backoff, urgent)
     select a.subsystem, a.key, a.type, 'scheduled', a.attempts_max, a.payload, sha256(convert_to(a.payload, 'UTF8')),
         a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now() + interval '100 years',
-        now() + a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent
     from arrived a
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update

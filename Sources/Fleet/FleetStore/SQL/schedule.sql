@@ -1,6 +1,6 @@
 -- Adds delayed jobs with their scheduled rows. A job whose key is taken is not returned.
 -- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
--- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms after the delay,
+-- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
 -- $13 backoff, $14 urgent
 with wanted as (
     select * from unnest(
@@ -11,10 +11,10 @@ with wanted as (
 ), made as (
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject,
-        traceparent, producer, not_before, deadline_at, backoff, urgent)
+        traceparent, producer, not_before, deadline, backoff, urgent)
     select subsystem, key, type, 'scheduled', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to,
         correlation_id, subject, traceparent, producer, now() + delay_ms * interval '1 millisecond',
-        now() + (delay_ms + deadline_ms) * interval '1 millisecond', backoff, urgent
+        deadline_ms * interval '1 millisecond', backoff, urgent
     from wanted
     order by subsystem, key
     on conflict (subsystem, key) do nothing
