@@ -467,7 +467,7 @@ extension Ledger {
     }
 
     /// The first column of each row.
-    fileprivate func lines(_ sql: String) async throws -> [String] {
+    func lines(_ sql: String) async throws -> [String] {
         try await pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
     }
 }
