@@ -384,6 +384,23 @@ tests:
               summary: "A schedule is late"
               description: "gaia cron list shows which one."
               runbook_url: "docs/monitoring.md#gaiaschedulelate"
+  # GaiaScheduleSkipping
+  - interval: 1m
+    input_series:
+      - series: 'gaia_fleet_schedules_skipping{instance="d"}'
+        values: '1x20'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: GaiaScheduleSkipping
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: GaiaScheduleSkipping
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: d}
+            exp_annotations:
+              summary: "A schedule skips ticks or is held up"
+              description: "gaia status shows which one."
+              runbook_url: "docs/monitoring.md#gaiascheduleskipping"
   # GaiaRescueStorm
   - interval: 1m
     input_series:

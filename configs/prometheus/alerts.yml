@@ -185,6 +185,15 @@ groups:
           summary: "A schedule is late"
           description: "gaia cron list shows which one."
           runbook_url: docs/monitoring.md#gaiaschedulelate
+      # A gauge, because a new dispatcher skips ticks before its counter is first scraped.
+      - alert: GaiaScheduleSkipping
+        expr: gaia_fleet_schedules_skipping > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule skips ticks or is held up"
+          description: "gaia status shows which one."
+          runbook_url: docs/monitoring.md#gaiascheduleskipping
       - alert: GaiaRescueStorm
         expr: 'sum(increase(gaia_dispatcher_jobs_total{what="workers-ended"}[10m])) > 3'
         for: 1m

@@ -103,6 +103,15 @@ package final class BrokerTransport: JobTransport {
             let again = try await enqueue(open.map { documents[$0] }, withResults: true, within: timeout)
             for (index, report) in zip(open, again) { reports[index] = report }
         }
+        try Self.requireSafe(documents, reports)
+        return reports.compactMap(\.result)
+    }
+
+    package func put(schedule: JobDocument) async throws {
+        try Self.requireSafe([schedule], try await request([schedule], within: timeout))
+    }
+
+    private static func requireSafe(_ documents: [JobDocument], _ reports: [EnqueueReport]) throws {
         var reasons: [JobIdentity: String] = [:]
         for (document, report) in zip(documents, reports) where !report.isSafe {
             // Sending it again would not help.
@@ -113,7 +122,6 @@ package final class BrokerTransport: JobTransport {
             reasons[document.job.identity] = report.message ?? report.status
         }
         guard reasons.isEmpty else { throw FleetClientError.notSent(reasons) }
-        return reports.compactMap(\.result)
     }
 
     /// - Parameters:

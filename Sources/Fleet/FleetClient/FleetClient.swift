@@ -105,6 +105,19 @@ public struct FleetClient: Service {
         }
         return handles
     }
+
+    /// Adds a schedule, or changes the one of this name. Each of its ticks creates a job with these parameters and options. You can
+    /// call it at each start: the same schedule changes nothing. It needs a running dispatcher.
+    ///
+    /// - Throws: like ``send(_:key:options:)``. The options `delay` and `after` are invalid here.
+    public func schedule<Parameters: JobParameters>(
+        _ parameters: Parameters, name: String, cron: CronRequest, options: JobOptions = JobOptions()
+    ) async throws {
+        let unsent = try options.job(parameters, key: name, producer: self.name)
+        try await middleware[...].send([unsent], invalid: FleetClientError.invalid) { changed in
+            for job in changed { try await transport.put(schedule: try options.document(job, cron: cron)) }
+        }
+    }
 }
 
 /// Waits for the result message of a job, and returns its body. Nil if the time is over.
@@ -116,6 +129,7 @@ package protocol JobTransport: Sendable {
     func run() async throws
     /// - Returns: a result for each job, in the same order.
     func send(_ documents: [JobDocument]) async throws -> [PendingResult]
+    func put(schedule: JobDocument) async throws
 }
 
 extension JobTransport {

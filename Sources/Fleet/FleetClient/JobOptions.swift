@@ -41,9 +41,10 @@ public struct JobOptions: Sendable, Equatable {
     }
 
     /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
-    package func document(_ job: Job) throws -> JobDocument {
+    package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
         do {
-            let document = JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: delay, after: after)
+            let document = JobDocument(
+                job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
             _ = try JobDocument(Array(document.line.utf8))
             return document
         } catch {

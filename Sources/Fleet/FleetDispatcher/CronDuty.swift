@@ -2,8 +2,8 @@ import FleetModel
 import FleetStore
 import Logging
 
-/// Creates the jobs of schedules when a tick is due. One statement writes the job and the time of the next tick. It names the
-/// term and the tick, so if two dispatchers try, the second one matches no row.
+/// Creates the jobs of schedules when a tick is due, and reports the ticks that create none. One statement writes the job and the
+/// time of the next tick. It names the term and the tick, so if two dispatchers try, the second one matches no row.
 struct CronDuty: Duty {
     let store: FleetStore
     let poll: Duration
@@ -15,27 +15,49 @@ struct CronDuty: Duty {
 
     var name: String { "cron" }
 
-    /// The most ticks per round.
+    /// The most schedules per round.
     static let batchMax = 100
 
     func round(term: Int64) async throws -> Duration {
-        var ticks: [DueTick] = []
-        var made = 0
         do {
-            ticks = try await store.dueTicks(atMost: Self.batchMax)
-            for tick in ticks where try await store.handle(tick, term: term) { made += 1 }
+            let ticks = try await store.dueTicks(atMost: Self.batchMax)
+            // A round takes one step for each schedule, and the next step can be due at once.
+            var hasMore = ticks.count == Self.batchMax
+            for tick in ticks {
+                for outcome in try await store.handle(tick, term: term) {
+                    report(outcome, of: tick.name)
+                    hasMore = true
+                }
+            }
+            return hasMore ? .zero : poll
         } catch let unfit as InvalidSchedule {
             // Pause it, or it would block all other schedules.
-            _ = try await store.pauseSchedule(unfit.name, true)
+            _ = try await store.pauseSchedule(unfit.name, true, fault: unfit.reason)
             logger.error("\(unfit); the schedule is now paused; correct it with gaia cron put \(unfit.name)")
             return .zero
         }
-        record.count(.scheduled, made)
-        if made > 0 {
-            logger.debug("cron: \(made) jobs created")
+    }
+
+    private func report(_ outcome: TickOutcome, of name: String) {
+        let job = outcome.job?.description ?? ""
+        switch outcome.kind {
+        case .created:
+            record.count(.scheduled, 1)
+            logger.debug("cron: \(job) created")
             jobsDue.notify()
+        case .waiting:
+            logger.info("cron: the tick \(outcome.first) of '\(name)' waits until \(job) has ended")
+        case .locked:
+            logger.warning(
+                "cron: the tick \(outcome.first) of '\(name)' waits for an open transaction that holds \(job)")
+        case .skipped(let reason):
+            record.countSkippedTicks(reason, outcome.count)
+            let ticks =
+                outcome.count == 1
+                ? "the tick \(outcome.first)" : "\(outcome.count) ticks from \(outcome.first) to \(outcome.last)"
+            logger.log(
+                level: reason == .paused ? .info : .warning,
+                "cron: '\(name)' skipped \(ticks) (\(reason.rawValue)): \(reason.explanation(job: outcome.job))")
         }
-        // Each round creates only one missed tick of a schedule that catches up, so look again at once.
-        return ticks.isEmpty ? poll : .zero
     }
 }

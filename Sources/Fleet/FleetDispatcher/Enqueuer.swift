@@ -13,7 +13,7 @@ public struct EnqueueResult: Sendable, Equatable {
         case queued
         /// The delayed or waiting job, or the schedule, is in the ledger.
         case scheduled
-        /// The same job was enqueued before.
+        /// The same job was enqueued before, or the same schedule exists.
         case duplicate
         /// The key belongs to another job.
         case conflict
@@ -31,7 +31,7 @@ public struct EnqueueResult: Sendable, Equatable {
     public fileprivate(set) var status: Status
     /// The reason, if the status alone does not say it.
     public fileprivate(set) var message: String?
-    /// The first tick of a schedule, as ISO 8601 in UTC.
+    /// The next tick of a schedule, as ISO 8601 in UTC.
     public fileprivate(set) var nextAt: String?
 
     /// Whether the job is stored in the broker or the ledger.
@@ -77,7 +77,7 @@ public struct Enqueuer: Sendable {
     private let patience: Duration
     private let known: KnownTypesCache
 
-    /// The most schedules in one request. Each needs two statements.
+    /// The most schedules in one request. Each needs its own statements.
     public static let schedulesMax = 100
 
     /// - Parameter patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
@@ -206,14 +206,12 @@ public struct Enqueuer: Sendable {
     private func put(
         _ entry: Entry, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
     ) async -> (any Error)? {
-        let (job, document) = (entry.document.job, entry.document)
-        guard let cron = document.cron else { return nil }
-        let schedule = CronSchedule(
-            name: job.key, expression: cron.expression, zone: cron.zone, type: job.type, payload: document.payload,
-            catchUp: cron.catchUp, replyTo: job.replyTo, subject: job.subject, attemptsMax: job.attemptsMax ?? 0)
+        guard let schedule = CronSchedule(entry.document) else { return nil }
         do {
-            lines[entry.line].nextAt = try await patiently(until: end) { try await self.store.put(schedule) }
-            lines[entry.line].status = .scheduled
+            let answer = try await patiently(until: end) { try await self.store.put(schedule) }
+            lines[entry.line].status = answer.isChanged ? .scheduled : .duplicate
+            lines[entry.line].message = answer.remark
+            lines[entry.line].nextAt = answer.nextAt
             return nil
         } catch let error as UnknownZone {
             lines[entry.line].status = .invalid

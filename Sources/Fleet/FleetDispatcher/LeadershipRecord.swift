@@ -35,9 +35,15 @@ final class LeadershipRecord: Sendable {
     private let state = Mutex(State())
     private let meters = Mutex<[String: (time: CoreMetrics.Timer, failures: Counter)]>([:])
     private let counters: [JobAction: Counter]
+    private let skippedTicks: [SkippedTick.Reason: Counter]
 
     init(_ factory: any MetricsFactory) {
         self.factory = factory
+        // The leader does not see the ticks that a change of a schedule skips.
+        skippedTicks = SkippedTick.Reason.allCases.filter { $0 != .changed }.reduce(into: [:]) {
+            $0[$1] = Counter(
+                label: "gaia_dispatcher_ticks_skipped_total", dimensions: [("reason", $1.rawValue)], factory: factory)
+        }
         counters = Dictionary(
             uniqueKeysWithValues: JobAction.allCases.map {
                 (
@@ -70,6 +76,8 @@ final class LeadershipRecord: Sendable {
 
     /// Counts jobs or workers.
     func count(_ action: JobAction, _ count: Int) { counters[action]?.increment(by: count) }
+
+    func countSkippedTicks(_ reason: SkippedTick.Reason, _ count: Int) { skippedTicks[reason]?.increment(by: count) }
 
     func measured(_ fleet: FleetState) { state.withLock { $0.fleet = $0.term == nil ? nil : fleet } }
 
@@ -156,6 +164,11 @@ final class LeadershipRecord: Sendable {
             ),
             ("schedules", "Schedules that are not paused.", Double(fleet.schedules)),
             ("schedule_late_seconds", "Delay of the schedule that is furthest behind.", fleet.scheduleLateSeconds),
+            (
+                "schedules_skipping",
+                "Schedules that have just skipped a tick, have waited for an hour, or are invalid.",
+                Double(fleet.schedulesSkipping)
+            ),
             ("database_sessions", "Open sessions of the database server.", Double(fleet.sessions)),
             ("database_sessions_max", "The most sessions that the server allows.", Double(fleet.sessionsMax)),
             (

@@ -46,7 +46,9 @@ final class JobAPI: Sendable {
         case (.job(let identity), .delete): return try await cancel(identity, call)
         case (.job(let identity), _): return try await show(identity, call)
         case (.schedules, _): return try await schedules(call)
-        case (.schedule(let name), _): return try await remove(name)
+        case (.schedule(let name), .delete): return try await removeSchedule(name)
+        case (.schedule(let name), _): return try await showSchedule(name)
+        case (.scheduleRun(let name), _): return try await runSchedule(name, body)
         case (.services(let service), _): return try await registry.show(service, call)
         case (.instance(let service, let name), .put): return try await registry.put(service, name, call, body)
         case (.instance(let service, let name), _): return try await registry.remove(service, name, call)
@@ -134,7 +136,7 @@ final class JobAPI: Sendable {
     }
 
     /// Percent-encodes a path segment (RFC 3986).
-    private static func encoded(_ text: String) -> String {
+    static func encoded(_ text: String) -> String {
         let plain = Set("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~".utf8)
         let digits = Array("0123456789ABCDEF".utf8)
         return String(
@@ -282,50 +284,6 @@ final class JobAPI: Sendable {
             problem.members = [("key", identity.key), ("outcome", answer.rawValue)]
             throw problem
         }
-    }
-
-    // MARK: Schedules
-
-    private static let pageRange = 1...100
-
-    private func schedules(_ call: Call) async throws -> Response {
-        let after = call.target.text("after") ?? ""
-        guard !after.utf8.contains(0), after.unicodeScalars.count <= CronSchedule.nameBytesMax else {
-            throw Problem.badRequest(
-                "'after' must be the name of a schedule, with at most \(CronSchedule.nameBytesMax) characters")
-        }
-        let limit = try call.target.number("limit", Self.pageRange) ?? Self.pageRange.upperBound
-        let records = try await retryingOnce { try await store.schedules(after: after, atMost: limit) }
-        return .json(
-            .ok, Array(#"{"schedules":[\#(records.map(Self.text).joined(separator: ","))]}"#.utf8))
-    }
-
-    private static func text(_ record: CronRecord) -> String {
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("name", record.name)
-        json.member("every", record.expression)
-        json.member("zone", record.zone)
-        json.member("catch_up", record.catchUp)
-        json.member("type", record.type)
-        json.member("payload", json: record.payload)
-        json.member("paused", json: record.paused ? "true" : "false")
-        json.member("next_at", record.nextAt)
-        if let last = record.lastAt { json.member("last_at", last) }
-        json.endObject()
-        return json.text
-    }
-
-    private func remove(_ name: String) async throws -> Response {
-        guard try await retryingOnce({ try await store.removeSchedule(name) }) else {
-            throw Problem(.notFound, "no schedule has this name; GET /v1/schedules lists them")
-        }
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("name", name)
-        json.member("outcome", "removed")
-        json.endObject()
-        return .json(.ok, json.bytes)
     }
 }
 

@@ -9,6 +9,7 @@ enum Resource: Sendable, Equatable {
     case job(JobIdentity)
     case schedules
     case schedule(String)
+    case scheduleRun(String)
     case pull(PullResource)
     case events, webSocket, connections, liveModule
     /// One service, or all.
@@ -21,11 +22,10 @@ enum Resource: Sendable, Equatable {
         switch self {
         case .health, .description, .schedules, .pull(.sessions), .webSocket, .connections, .liveModule: [.get, .head]
         case .events: [.get, .post]
-        case .jobs, .pull, .gateway(.run): [.post]
+        case .jobs, .scheduleRun, .pull, .gateway(.run): [.post]
         case .services, .gateway: [.get, .head]
         case .instance: [.put, .delete]
-        case .job: [.get, .head, .delete]
-        case .schedule: [.delete]
+        case .job, .schedule: [.get, .head, .delete]
         case .memory(let resource): resource.methods
         }
     }
@@ -43,6 +43,7 @@ enum Resource: Sendable, Equatable {
         case .job: "/v1/jobs/{subsystem}/{key}"
         case .schedules: "/v1/schedules"
         case .schedule: "/v1/schedules/{name}"
+        case .scheduleRun: "/v1/schedules/{name}/run"
         case .services(let name): name == nil ? "/v1/services" : "/v1/services/{service}"
         case .instance: "/v1/services/{service}/{instance}"
         case .gateway(.run): "/gateway/run/{type}"
@@ -173,13 +174,14 @@ struct RequestTarget: Sendable, Equatable {
         case ("v1", "jobs", 5...):
             throw Problem(.notFound, "the path of a job is /v1/jobs/SUBSYSTEM/KEY; write a '/' in its key as %2F")
         case ("v1", "schedules", 2): return .schedules
-        case ("v1", "schedules", 3):
+        case ("v1", "schedules", 3),
+            ("v1", "schedules", 4) where segments[3] == "run":
             let name = segments[2]
             if let flaw = Job.flaw(inKey: name) { throw .badRequest(flaw) }
             guard name.utf8.count <= CronSchedule.nameBytesMax else {
                 throw .badRequest("the name of a schedule can have at most \(CronSchedule.nameBytesMax) bytes")
             }
-            return .schedule(name)
+            return segments.count == 3 ? .schedule(name) : .scheduleRun(name)
         case ("memories", _, _): return .memory(try .init(segments.dropFirst()))
         case ("gateway", "memory", _): return .memory(try .init(segments.dropFirst(2)))
         case ("gateway", _, _): return .gateway(try GatewayResource(Array(segments.dropFirst())))

@@ -79,7 +79,8 @@ extension Backoff: CustomStringConvertible {
         ("ms", 1), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000),
     ]
 
-    private static func duration(_ word: String) -> Duration? {
+    /// Reads a time with a unit, such as `30s`.
+    package static func duration(_ word: String) -> Duration? {
         for unit in units where word.hasSuffix(unit.name) {
             guard let count = Int64(word.dropLast(unit.name.count)), count >= 0 else { return nil }
             let (product, overflow) = count.multipliedReportingOverflow(by: unit.milliseconds)
@@ -88,7 +89,8 @@ extension Backoff: CustomStringConvertible {
         return nil
     }
 
-    private static func text(_ pause: Duration) -> String {
+    /// A time in the largest unit that keeps it exact.
+    package static func text(_ pause: Duration) -> String {
         let milliseconds = pause.milliseconds
         let unit = units.dropFirst().first { milliseconds > 0 && milliseconds % $0.milliseconds == 0 } ?? units[0]
         return "\(milliseconds / unit.milliseconds)\(unit.name)"

@@ -76,6 +76,14 @@ public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
         return nil
     }
 
+    /// Whether both have the same ticks, as `@daily` and `0 0 * * *` do.
+    package func hasSameTicks(as other: CronExpression) -> Bool {
+        (minutes, hours, days, months, weekdays) == (
+            other.minutes, other.hours, other.days, other.months, other.weekdays
+        )
+            && (isEveryDay || isEveryWeekday) == (other.isEveryDay || other.isEveryWeekday)
+    }
+
     private func fits(day time: CivilMinute) -> Bool {
         let (day, weekday) = (days.contains(time.day), weekdays.contains(time.weekday))
         return isEveryDay || isEveryWeekday ? day && weekday : day || weekday

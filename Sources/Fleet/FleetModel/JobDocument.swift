@@ -9,8 +9,7 @@
 /// are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
-/// with this type and payload. A schedule can also have `reply_to`, `subject` and `max_attempts`, but none of the other optional
-/// members.
+/// with this type, payload and options. A schedule cannot have `delay_ms` or `after`.
 public struct JobDocument: Sendable, Equatable {
     public let job: Job
     /// The payload as the text of ``RawJSON``.
@@ -85,9 +84,10 @@ public struct JobDocument: Sendable, Equatable {
     }
 
     private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {
-        for name in ["delay_ms", "deadline_ms", "correlation_id", "backoff", "urgent", "after"]
-        where fields[name] != nil {
-            throw InvalidJobDocument("'\(name)' cannot be combined with 'cron'; remove one of them")
+        for (name, reason) in [
+            ("delay_ms", "'every' says when its jobs run"), ("after", "each tick would wait for the same jobs"),
+        ] where fields[name] != nil {
+            throw InvalidJobDocument("'\(name)' cannot be combined with 'cron', because \(reason); remove one of them")
         }
         guard key.utf8.count <= CronRequest.nameBytesMax else {
             throw InvalidJobDocument(
@@ -123,6 +123,7 @@ extension JobDocument {
             text.member("every", cron.expression.description)
             text.member("zone", cron.zone)
             text.member("catch_up", cron.catchUp.rawValue)
+            text.member("overlap", cron.overlap.rawValue)
             text.endObject()
         }
         if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }

@@ -18,6 +18,7 @@ public enum MetricCatalogue {
         "gaia_dispatcher_duty_failures_total": "Failed rounds of a periodic task of the leader.",
         "gaia_dispatcher_jobs_total":
             "What the leader has done, by kind, such as jobs that it published or rescued.",
+        "gaia_dispatcher_ticks_skipped_total": "Ticks of schedules that created no job, by reason.",
         "gaia_enqueue_jobs_total": "Jobs in enqueue requests over AMQP, by outcome.",
         "gaia_enqueue_requests_total": "Enqueue requests over AMQP, by whether they were valid.",
 

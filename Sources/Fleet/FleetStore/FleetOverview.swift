@@ -54,6 +54,8 @@ public struct FleetOverview: Sendable, Equatable {
     public var pulled: [String: Pulled] = [:]
     /// Offers that have waited for ``stuckAfter``, and that no live worker can take.
     public var stuck: [StuckOffers] = []
+    /// Schedules that raise an alarm.
+    public var schedules: [CronProblem] = []
     /// Sessions in this database, and the limit of the whole server.
     public var sessions = 0
     public var sessionsMax = 0
@@ -88,6 +90,7 @@ extension FleetStore {
                 $0.oldest >= FleetOverview.stuckAfter
             }
         }
+        overview.schedules = try await scheduleProblems()
         return overview
     }
 

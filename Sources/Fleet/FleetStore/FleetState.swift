@@ -22,6 +22,8 @@ public struct FleetState: Sendable, Equatable {
     public let schedules: Int
     /// How long the most overdue schedule has been due.
     public let scheduleLateSeconds: Double
+    /// Schedules that have just skipped a tick, have waited for an hour, or are invalid.
+    public let schedulesSkipping: Int
     /// Sessions in this database, and the limit of the whole server.
     public let sessions: Int
     public let sessionsMax: Int
@@ -46,6 +48,7 @@ extension FleetStore {
             pullWorkers: try number("pull_workers"), offers: try number("offers"),
             offerSeconds: try row.get("offer_seconds"), stuckOfferSeconds: try row.get("stuck_offer_seconds"),
             schedules: try number("schedules"), scheduleLateSeconds: try row.get("schedule_late_seconds"),
+            schedulesSkipping: try number("schedules_skipping"),
             sessions: try number("sessions"), sessionsMax: try number("sessions_max"),
             transactionSeconds: try row.get("transaction_seconds"), transactionIDs: try number("transaction_ids"),
             ledgerBytes: try number("ledger_bytes"))

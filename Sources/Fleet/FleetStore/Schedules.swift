@@ -3,71 +3,193 @@ import PostgresClient
 
 /// A schedule: creates a job for each tick of a cron expression in a time zone.
 public struct CronSchedule: Sendable {
-    public typealias CatchUp = CronCatchUp
-
-    public var name: String
-    public var expression: CronExpression
-    /// As in the database's list of time zones, such as `Europe/Berlin`.
-    public var zone: String
-    public var type: JobType
+    public var cron: CronRequest
+    /// The type and the options of its jobs. The key is the schedule's name.
+    public var job: Job
     /// The text of `RawJSON`.
-    public var payload: String
-    public var catchUp: CatchUp
-    public var replyTo: String?
-    public var subject: String?
-    /// 0 to use the number of the type.
-    public var attemptsMax: Int
+    public let payload: String
 
     public static let nameBytesMax = CronRequest.nameBytesMax
 
     public init(
         name: String, expression: CronExpression, zone: String = "UTC", type: JobType, payload: String,
-        catchUp: CatchUp = .skip, replyTo: String? = nil, subject: String? = nil, attemptsMax: Int = 0
+        catchUp: CronCatchUp = .last, overlap: CronOverlap = .allow
     ) {
-        self.name = name
-        self.expression = expression
-        self.zone = zone
-        self.type = type
+        cron = CronRequest(expression: expression, zone: zone, catchUp: catchUp, overlap: overlap)
+        job = Job(type: type, key: name, payload: Array(payload.utf8))
         self.payload = payload
-        self.catchUp = catchUp
-        self.replyTo = replyTo
-        self.subject = subject
-        self.attemptsMax = attemptsMax
+    }
+
+    /// Nil if the document is a single job.
+    public init?(_ document: JobDocument) {
+        guard let cron = document.cron else { return nil }
+        (self.cron, job, payload) = (cron, document.job, document.payload)
+    }
+
+    /// Whether the stored schedule has the same ticks. One with an invalid expression has not.
+    fileprivate func hasTimes(of record: CronRecord) -> Bool {
+        cron.zone == record.zone && (try? CronExpression(record.expression))?.hasSameTicks(as: cron.expression) == true
+    }
+
+    fileprivate func isSame(as record: CronRecord) -> Bool {
+        let given: [String?] = [
+            cron.catchUp.rawValue, cron.overlap.rawValue, job.type.name, job.replyTo, job.correlationID, job.subject,
+            job.backoff?.description,
+        ]
+        let stored: [String?] = [
+            record.catchUp, record.overlap, record.type, record.replyTo, record.correlationID, record.subject,
+            record.backoff,
+        ]
+        return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
+            && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
+            && (job.attemptsMax, job.deadline, job.isUrgent) == (record.attemptsMax, record.deadline, record.isUrgent)
     }
 }
 
-/// A schedule, for `gaia cron list`.
+/// A schedule as the ledger has it. Times are ISO 8601 in UTC.
 public struct CronRecord: Sendable {
-    public let name, expression, zone, type, payload, catchUp: String
+    public let name, expression, zone, type, payload, catchUp, overlap: String
+    public let replyTo, correlationID, subject, backoff: String?
+    public let attemptsMax: Int?
+    public let deadline: Duration?
+    public let isUrgent: Bool
     public let paused: Bool
+    /// Why the leader has paused it.
+    public let fault: String?
     public let nextAt: String
     public let lastAt: String?
+    /// The job that its due tick waits for, as `SUBSYSTEM/KEY`.
+    public let waitsFor: String?
+    /// Whether no leader has been able to handle its due tick for ``CronProblem/overdueAfter``.
+    public let isOverdue: Bool
+    /// How many ticks it has skipped since it was added.
+    public let skipped: Int
+
+    /// `paused`, `invalid`, `overdue`, `waiting` or `active`.
+    public var state: String {
+        if paused { return fault == nil ? "paused" : "invalid" }
+        return isOverdue ? "overdue" : waitsFor == nil ? "active" : "waiting"
+    }
+
+    /// What it does and its state, for people. The payload and the times are left to the caller.
+    package var facts: [(String, String)] {
+        let facts: [(String, String?)] = [
+            ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", expression),
+            ("zone", zone),
+            ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
+            ("deadline", deadline.map(Backoff.text)), ("attempts", attemptsMax.map { String($0) }),
+            ("backoff", backoff),
+            ("urgent", isUrgent ? "yes" : nil), ("reply to", replyTo), ("correlation id", correlationID),
+            ("subject", subject),
+        ]
+        return facts.compactMap { name, value in value.map { (name, $0) } }
+    }
+
+    fileprivate init(_ row: PostgresRow) throws {
+        (name, expression, zone) = try (row.get("name"), row.get("expression"), row.get("zone"))
+        (type, payload) = try (row.get("type"), row.get("payload"))
+        (catchUp, overlap) = try (row.get("catch_up"), row.get("overlap"))
+        (replyTo, correlationID) = try (row.get("reply_to"), row.get("correlation_id"))
+        (subject, backoff, isUrgent) = try (row.get("subject"), row.get("backoff"), row.get("urgent"))
+        let attempts = Int(try row.get("attempts_max", as: Int32.self))
+        attemptsMax = attempts == 0 ? nil : attempts
+        deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
+        (paused, fault, waitsFor) = try (row.get("paused"), row.get("fault"), row.get("waits_for"))
+        nextAt = try row.get("next_at", as: PostgresTimestamp.self).iso8601
+        lastAt = try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601
+        isOverdue = try row.get("late_seconds", as: Double.self) >= CronProblem.overdueAfter / .seconds(1)
+        skipped = Int(try row.get("skipped", as: Int64.self))
+    }
 }
 
-/// A tick that is due.
-package struct DueTick: Sendable {
-    package let name: String
-    let expression: CronExpression
-    let catchUp: CronSchedule.CatchUp
-    let tick: CivilMinute
-    let now: CivilMinute
-    let at: PostgresTimestamp
-    let late: Duration
+/// What storing a schedule did.
+public struct CronPutAnswer: Sendable {
+    /// False if the ledger already had the same schedule.
+    public let isChanged: Bool
+    public let nextAt: String
+    public let isPaused: Bool
+    /// The due ticks that were skipped because the times changed.
+    public let skipped: Int
 
-    /// A tick that is later than this was missed.
-    static let missedAfter: Duration = .seconds(60)
+    /// What the caller may not expect. Nil if there is nothing to say.
+    public var remark: String? {
+        let parts: [String?] = [
+            isChanged ? nil : "the schedule is unchanged", isPaused ? "it stays paused" : nil,
+            skipped == 0 ? nil : "due ticks of its former times were skipped: \(skipped)",
+        ]
+        let text = parts.compactMap(\.self).joined(separator: "; ")
+        return text.isEmpty ? nil : text
+    }
+}
 
-    /// Whether this tick creates a job, and the next tick.
-    package var decision: (makesJob: Bool, next: CivilMinute?) {
-        let following = expression.next(after: tick)
-        let isLast = following.map { $0 > now } ?? true
-        switch catchUp {
-        case .all: return (true, following)
-        case .last: return (isLast, following)
-        case .skip:
-            return late <= Self.missedAfter ? (true, following) : (false, expression.next(after: max(now, tick)))
+/// The answer to a request to run a schedule now.
+public struct CronRunAnswer: Sendable, Equatable {
+    public enum Outcome: String, Sendable {
+        case scheduled
+        /// A run with this id exists.
+        case duplicate
+        /// Another producer's job has the key of the run.
+        case conflict
+        /// The schedule allows no overlap, and an earlier job has not ended.
+        case overlap
+    }
+
+    public let outcome: Outcome
+    /// The job of the run, or the one that is in the way.
+    public let job: JobIdentity
+
+    public static let idRule = "the id of a run must be 1 to 64 letters, digits, '_', '.' or '-'"
+
+    public static func isID(_ text: String) -> Bool {
+        (1...64).contains(text.utf8.count)
+            && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_.-".contains($0)) }
+    }
+}
+
+/// A tick that created no job.
+public struct SkippedTick: Sendable, Equatable {
+    public enum Reason: String, Sendable, CaseIterable {
+        case missed, overlap, paused, changed
+        case keyTaken = "key-taken"
+    }
+
+    /// ISO 8601 in UTC.
+    public let tick: String
+    public let reason: Reason
+    /// The job that was in the way.
+    public let job: JobIdentity?
+
+    /// How many of them the ledger keeps for each schedule.
+    public static let keptMax = 1_000
+}
+
+extension SkippedTick.Reason {
+    /// Completes "The tick was skipped because …".
+    public func explanation(job: JobIdentity?) -> String {
+        let job = job?.description ?? "another job"
+        return switch self {
+        case .missed: "no dispatcher handled it in time"
+        case .overlap: "\(job) had not ended"
+        case .paused: "the schedule was paused"
+        case .changed: "the times of the schedule changed while it was due"
+        case .keyTaken: "another producer had used the key \(job)"
         }
     }
+}
+
+/// A schedule that raises an alarm.
+public struct CronProblem: Sendable, Equatable {
+    public let name: String
+    /// Nil unless it is overdue.
+    public let overdueSeconds: Double?
+    /// Whether it has just skipped a tick: see `gaia.cron_status`.
+    public let isSkipping: Bool
+    /// Whether the leader has paused it.
+    public let isInvalid: Bool
+    /// Whether a tick that was due more than an hour ago waits for an earlier job.
+    public let isBehind: Bool
+
+    public static let overdueAfter: Duration = .seconds(60)
 }
 
 /// A time zone that the database does not know.
@@ -83,32 +205,40 @@ public struct UnknownZone: Error, Sendable, CustomStringConvertible {
     }
 }
 
-/// A schedule in the database that is invalid, because somebody wrote it by hand, or that has no further tick.
-package struct InvalidSchedule: Error, CustomStringConvertible {
-    package let name: String
-    let reason: String
-    package var description: String { "the schedule '\(name)' is invalid: \(reason)" }
-}
-
 extension FleetStore {
-    /// Adds a schedule, or replaces the one of this name.
-    ///
-    /// - Returns: its first tick.
+    /// Adds a schedule, or changes the one of this name. Applications do this at each start, so the same schedule changes nothing.
+    /// A changed one stays paused, and keeps its due ticks unless its times change.
     @discardableResult
-    public func put(_ schedule: CronSchedule) async throws -> String {
-        let clock = try await pool.execute(SQL.zoneNow, [.text(schedule.zone)])
+    public func put(_ schedule: CronSchedule) async throws -> CronPutAnswer {
+        let (job, cron) = (schedule.job, schedule.cron)
+        if let stored = try await self.schedule(named: job.key), schedule.isSame(as: stored) {
+            return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
+        }
+        let clock = try await pool.execute(SQL.zoneNow, [.text(cron.zone)])
         guard let text = try clock.first?.get(0, as: String.self), let now = CivilMinute(text),
-            let first = schedule.expression.next(after: now)
-        else { throw UnknownZone(zone: schedule.zone, closest: try await zone(like: schedule.zone)) }
-        let rows = try await pool.execute(
-            SQL.cronPut,
-            [
-                .text(schedule.name), .text(schedule.expression.description), .text(schedule.zone),
-                .text(schedule.type.name), .text(schedule.payload), .text(schedule.catchUp.rawValue),
-                .text(first.description), schedule.replyTo.map { .text($0) } ?? .null,
-                schedule.subject.map { .text($0) } ?? .null, .int32(Int32(schedule.attemptsMax)),
-            ])
-        return try rows.only().get(0, as: PostgresTimestamp.self).iso8601
+            let first = cron.expression.next(after: now)
+        else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
+        func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
+        return try await pool.withTransaction { session in
+            var movesTicks = false
+            if try await !session.execute(SQL.cronLock, [.text(job.key)]).isEmpty {
+                let stored = try await CronRecord(session.execute(SQL.cronShow, [.text(job.key)]).only())
+                movesTicks = !schedule.hasTimes(of: stored)
+            }
+            let skipped = movesTicks ? try await skipDueTicks(of: job.key, session) : 0
+            let values: [PostgresValue] = [
+                .text(job.key), .text(cron.expression.description), .text(cron.zone), .text(job.type.name),
+                .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
+                .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), optional(job.replyTo),
+                optional(job.correlationID), optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
+                job.deadline.map { .int64($0.milliseconds) } ?? .null, optional(job.backoff?.description),
+                .bool(job.isUrgent),
+            ]
+            let row = try await session.execute(SQL.cronPut, values).only()
+            return CronPutAnswer(
+                isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
+                skipped: skipped)
+        }
     }
 
     /// The zone with the most similar name. Also finds a zone if only its city was given.
@@ -120,22 +250,42 @@ extension FleetStore {
         return names.first { city($0) == meant }
     }
 
-    public func schedules() async throws -> [CronRecord] { try await records(SQL.cronList) }
-
     /// Schedules in the order of their names, beginning after `name`.
-    public func schedules(after name: String, atMost limit: Int) async throws -> [CronRecord] {
-        try await records(SQL.cronPage, [.text(name), .int32(Int32(limit))])
+    public func schedules(after name: String = "", atMost limit: Int = .max) async throws -> [CronRecord] {
+        try await pool.execute(SQL.cronPage, [.text(name), .int64(Int64(limit))]).map(CronRecord.init)
     }
 
-    private func records(
-        _ statement: PostgresStatement, _ arguments: [PostgresValue] = []
-    ) async throws -> [CronRecord] {
-        try await pool.execute(statement, arguments).map { row in
-            CronRecord(
-                name: try row.get("name"), expression: try row.get("expression"), zone: try row.get("zone"),
-                type: try row.get("type"), payload: try row.get("payload"), catchUp: try row.get("catch_up"),
-                paused: try row.get("paused"), nextAt: try row.get("next_at", as: PostgresTimestamp.self).iso8601,
-                lastAt: try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601)
+    public func schedule(named name: String) async throws -> CronRecord? {
+        try await pool.execute(SQL.cronShow, [.text(name)]).first.map(CronRecord.init)
+    }
+
+    /// The latest skipped ticks of a schedule, newest first.
+    public func skippedTicks(of name: String, atMost limit: Int = SkippedTick.keptMax) async throws -> [SkippedTick] {
+        try await pool.execute(SQL.cronSkips, [.text(name), .int64(Int64(limit))]).map { row in
+            SkippedTick(
+                tick: try row.get(0, as: PostgresTimestamp.self).iso8601, reason: try Self.word(row.get(1)),
+                job: try row.get(2, as: String?.self).map(Self.identity(ofScheduled:)))
+        }
+    }
+
+    func scheduleProblems() async throws -> [CronProblem] {
+        let values: [PostgresValue] = [
+            .double(CronProblem.overdueAfter / .seconds(1)), .int64(Int64(FleetOverview.countMax)),
+        ]
+        return try await pool.execute(SQL.cronProblems, values).map { row in
+            try CronProblem(
+                name: row.get(0), overdueSeconds: row.get(1), isSkipping: row.get(2), isInvalid: row.get(3),
+                isBehind: row.get(4))
+        }
+    }
+
+    /// Creates a job of a schedule now, also if the schedule is paused. Its next tick stays.
+    ///
+    /// - Parameter id: becomes part of the job's key, so a repeat creates no second job. See ``CronRunAnswer/isID(_:)``.
+    /// - Returns: nil if there is no schedule with this name.
+    public func runSchedule(_ name: String, id: String, ignoresOverlap: Bool = false) async throws -> CronRunAnswer? {
+        try await pool.execute(SQL.cronRun, [.text(name), .text(id), .bool(ignoresOverlap)]).first.map { row in
+            try CronRunAnswer(outcome: Self.word(row.get(0)), job: Self.identity(ofScheduled: row.get(1)))
         }
     }
 
@@ -144,61 +294,30 @@ extension FleetStore {
         try await !pool.execute(SQL.cronRemove, [.text(name)]).isEmpty
     }
 
+    /// - Parameter fault: why the leader pauses it. A changed schedule ends such a pause.
     /// - Returns: false if there is no schedule with this name.
-    public func pauseSchedule(_ name: String, _ isPaused: Bool) async throws -> Bool {
-        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused)]).isEmpty
+    public func pauseSchedule(_ name: String, _ isPaused: Bool, fault: String? = nil) async throws -> Bool {
+        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused), fault.map { .text($0) } ?? .null]).isEmpty
     }
 
-    /// - Throws: ``InvalidSchedule`` if one of them is invalid, and `PostgresError`.
-    package func dueTicks(atMost limit: Int) async throws -> [DueTick] {
-        try await pool.execute(SQL.cronDue, [.int32(Int32(limit))]).map { row in
-            let name: String = try row.get(0)
-            func time(_ column: Int) throws -> CivilMinute {
-                // Null if the database does not know the zone, or no longer.
-                guard let time = CivilMinute(try row.get(column, as: String?.self) ?? "") else {
-                    throw InvalidSchedule(name: name, reason: "its time zone is unknown, or its time is invalid")
-                }
-                return time
-            }
-            do {
-                let expression = try CronExpression(row.get(1))
-                _ = try JobType(validating: row.get(7))
-                guard let catchUp = CronSchedule.CatchUp(rawValue: try row.get(2)) else {
-                    throw InvalidSchedule(name: name, reason: "its catch_up must be skip, last or all")
-                }
-                return DueTick(
-                    name: name, expression: expression, catchUp: catchUp, tick: try time(3), now: try time(4),
-                    at: try row.get(5),
-                    late: .seconds(try row.get(6, as: Int64.self)))
-            } catch let error as InvalidCronExpression {
-                throw InvalidSchedule(name: name, reason: error.description)
-            } catch let error as JobTypeError {
-                throw InvalidSchedule(name: name, reason: error.description)
-            } catch  where DatabaseFault.isData(error) {
-                throw InvalidSchedule(name: name, reason: "\(error)")
-            }
-        }
+    /// Reads `SUBSYSTEM/KEY`.
+    static func identity(ofScheduled job: String) -> JobIdentity {
+        let subsystem = job.utf8.prefix { $0 != UInt8(ascii: "/") }
+        return JobIdentity(
+            subsystem: String(decoding: subsystem, as: UTF8.self),
+            key: String(decoding: job.utf8.dropFirst(subsystem.count + 1), as: UTF8.self))
     }
 
-    /// Creates a tick's job and sets the time of the next tick.
-    ///
-    /// - Returns: whether a job was created.
-    package func handle(_ tick: DueTick, term: Int64) async throws -> Bool {
-        let (makesJob, next) = tick.decision
-        guard let next else { throw InvalidSchedule(name: tick.name, reason: "it has no further tick") }
-        do {
-            let row = try await pool.execute(
-                SQL.cronTick,
-                [
-                    .int64(term), .text(tick.name), .timestamp(tick.at), .bool(makesJob), .text(next.description),
-                    .bool(tick.expression.isEveryHour),
-                ]
-            ).only()
-            return try row.get(0, as: Int64.self) > 0
-        } catch  where DatabaseFault.isData(error) {
-            throw InvalidSchedule(name: tick.name, reason: "\(error)")
-        }
+    static func word<Word: RawRepresentable<String>>(_ text: String) throws -> Word {
+        guard let word = Word(rawValue: text) else { throw UnknownCronWord(text: text) }
+        return word
     }
+}
+
+/// The ledger has answered with a word of a newer release.
+private struct UnknownCronWord: Error, CustomStringConvertible {
+    let text: String
+    var description: String { "this program does not know '\(text)' for a schedule; upgrade it" }
 }
 
 extension FleetStore {

@@ -88,9 +88,15 @@ extension FleetStore {
         ).affectedRows > 0
     }
 
-    /// Creates, opens or closes a lesson. A nil title keeps the old one.
-    public func putLesson(_ name: String, title: String? = nil, isClosed: Bool) async throws {
-        try await pool.execute(SQL.lessonPut, [.text(name), title.map { .text($0) } ?? .null, .bool(isClosed)])
+    /// Creates, opens or closes a lesson. Nil keeps a value.
+    ///
+    /// - Returns: whether the lesson is closed.
+    @discardableResult
+    public func putLesson(_ name: String, title: String? = nil, isClosed: Bool? = nil) async throws -> Bool {
+        let values: [PostgresValue] = [
+            .text(name), title.map { .text($0) } ?? .null, isClosed.map { .bool($0) } ?? .null,
+        ]
+        return try await pool.execute(SQL.lessonPut, values).only().get(0)
     }
 
     /// The lessons that were created or have tasks, sorted by name.

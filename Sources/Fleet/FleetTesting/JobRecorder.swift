@@ -29,6 +29,9 @@ public struct JobRecorder: Sendable {
     /// The jobs that the fleet would run, in the order in which they were sent, with their keys, options and delays.
     public var jobs: [JobDocument] { transport.jobs }
 
+    /// The schedules, sorted by name. They create no jobs here.
+    public var schedules: [JobDocument] { transport.schedules }
+
     /// The parameters of the jobs of one type, decoded as a worker decodes them.
     public func parameters<Parameters: JobParameters>(of _: Parameters.Type) throws -> [Parameters] {
         try jobs.filter { $0.job.type == Parameters.type }.map {
@@ -40,6 +43,7 @@ public struct JobRecorder: Sendable {
 private final class RecordingTransport: JobTransport {
     private struct State {
         var jobs: [JobDocument] = []
+        var schedules: [ExactText: JobDocument] = [:]
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
         var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
@@ -51,6 +55,10 @@ private final class RecordingTransport: JobTransport {
     init(_ runner: JobRunner) { self.runner = runner }
 
     var jobs: [JobDocument] { state.withLock { $0.jobs } }
+
+    var schedules: [JobDocument] { state.withLock { $0.schedules.values.sorted { $0.job.key < $1.job.key } } }
+
+    func put(schedule: JobDocument) { state.withLock { $0.schedules[ExactText(schedule.job.key)] = schedule } }
 
     func run() async {
         let (never, continuation) = AsyncStream<Never>.makeStream()

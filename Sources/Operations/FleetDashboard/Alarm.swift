@@ -49,7 +49,7 @@ struct AlarmRules {
 
     /// All alarms, the most severe first.
     var alarms: [Alarm] {
-        let all = [servers, leadership, workers, queues, pullWorkers, jobs, notices].joined()
+        let all = [servers, leadership, workers, queues, pullWorkers, jobs, schedules, notices].joined()
         return Alarm.Level.allCases.flatMap { level in all.filter { $0.level == level } }
     }
 
@@ -113,6 +113,41 @@ struct AlarmRules {
                     .bad,
                     "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
                     "check the dispatcher's log and gaia doctor"))
+        }
+        return alarms
+    }
+
+    // MARK: Schedules
+
+    private var schedules: [Alarm] {
+        guard let overview = snapshot.ledger.content?.overview else { return [] }
+        var alarms: [Alarm] = []
+        /// - Parameter what: the rest of the sentence, for one schedule and for several.
+        func add(
+            _ level: Alarm.Level, _ problems: [CronProblem], _ what: (String, String), _ remedy: (String) -> String
+        ) {
+            let names = problems.map(\.name)
+            if names.count == 1 {
+                alarms.append(Alarm(level, "The schedule \(names[0]) \(what.0).", remedy(names[0])))
+            } else if names.count > 1 {
+                alarms.append(Alarm(level, "The schedules \(Format.list(names)) \(what.1).", remedy("NAME")))
+            }
+        }
+        let overdue = overview.schedules.filter { $0.overdueSeconds != nil }
+        let late = Format.span(overdue.compactMap(\.overdueSeconds).max() ?? 0)
+        add(.bad, overdue, ("is overdue by \(late)", "are overdue by up to \(late)")) { _ in
+            overview.leader == nil ? "start a dispatcher: gaia dispatcher" : "check the dispatcher's log"
+        }
+        add(.bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"))
+        {
+            "see gaia cron show \($0), then correct it with gaia cron put"
+        }
+        let waits = "waited for an earlier job for over an hour"
+        add(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)")) {
+            "to see that job: gaia cron show \($0)"
+        }
+        add(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks")) {
+            "to see why: gaia cron show \($0); to run it now: gaia cron run \($0)"
         }
         return alarms
     }

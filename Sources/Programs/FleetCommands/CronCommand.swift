@@ -9,20 +9,23 @@ struct CronCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "cron", abstract: "Manage cron schedules.",
         discussion: """
-            Each tick of a schedule creates exactly one job, no matter how many dispatchers run. The job's key is \
-            cron/NAME/TICK.
+            Each tick of a schedule creates at most one job, no matter how many dispatchers run. The job's key is \
+            cron/NAME/TICK. 'gaia cron show' lists the ticks that created none.
             """,
-        subcommands: [Put.self, List.self, Pause.self, Resume.self, Remove.self])
+        subcommands: [Put.self, List.self, Show.self, Run.self, Pause.self, Resume.self, Remove.self])
 
     /// `gaia cron put`
     struct Put: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add or replace a schedule.",
+            abstract: "Add or change a schedule.",
             discussion: """
                 --every takes the five fields of cron, MINUTE HOUR DAY MONTH WEEKDAY, as in '30 7 * * mon-fri', or one of \
                 @hourly, @daily, @weekly, @monthly, @yearly. The times are local times in --zone. If daylight saving time \
                 skips a time, the job runs right after the change. If a time occurs twice, the job runs once, but an hourly \
                 schedule runs in both hours.
+
+                The same schedule again changes nothing. A changed schedule stays paused, and keeps its due ticks unless \
+                --every or --zone change.
                 """)
 
         @OptionGroup var settings: SettingsOptions
@@ -37,36 +40,58 @@ struct CronCommand: AsyncParsableCommand {
         @Option(name: .long, help: "The time zone, such as Europe/Berlin.")
         var zone = "UTC"
         @Option(name: .long, help: "What to do with ticks that were missed while no dispatcher ran: skip, last or all.")
-        var catchUp = "skip"
+        var catchUp = CronCatchUp.last.rawValue
+        @Option(name: .long, help: "What a tick does while an earlier job has not ended: allow, skip or wait.")
+        var overlap = CronOverlap.allow.rawValue
+        @Option(
+            name: .long, help: ArgumentHelp("How long each job may take in all, such as 30s or 2h.", valueName: "time"))
+        var deadline: String?
+        @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
+        var attempts: Int?
+        @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
+        var backoff: String?
+        @Flag(name: .long, help: "Run the jobs before all jobs that are not urgent.")
+        var urgent = false
+        @Option(name: .long, help: ArgumentHelp("A queue that gets the results.", valueName: "queue"))
+        var replyTo: String?
+        @Option(name: .long, help: "Copied into each result; default: the job's key.")
+        var correlationId: String?
         @Option(name: .long, help: "The subject of the jobs, such as a customer.")
         var subject: String?
 
         func run() async throws {
             try await report {
-                let schedule = try checked()
-                let next = try await settings.load().withStore("gaia cron put") { store in
-                    if let refusal = try await store.knownTypes().refusal(of: schedule.type) {
+                let loaded = try settings.load()
+                let schedule = try checked(payloadBytesMax: loaded.shared.payloadBytesMax)
+                let answer = try await loaded.withCurrentStore("gaia cron put") { store in
+                    if let refusal = try await store.knownTypes().refusal(of: schedule.job.type) {
                         throw ProcessFailure(.usage, "--type: \(refusal)")
                     }
                     return try await store.put(schedule)
                 }
-                Terminal.print("\(name): next job at \(next)")
+                let parts = [answer.remark, answer.isPaused ? nil : "next job at \(answer.nextAt)"]
+                Terminal.print("\(name): \(parts.compactMap(\.self).joined(separator: "; "))")
             }
         }
 
-        private func checked() throws -> CronSchedule {
-            func usage(_ text: String) -> ProcessFailure { ProcessFailure(.usage, text) }
+        private func usage(_ text: String) -> ProcessFailure { ProcessFailure(.usage, text) }
+
+        private func checked(payloadBytesMax: Int) throws -> CronSchedule {
             guard !name.isEmpty, name.utf8.count <= CronSchedule.nameBytesMax, Job.flaw(inKey: name) == nil else {
                 throw usage("the name must be 1 to \(CronSchedule.nameBytesMax) bytes of printable text")
             }
-            guard let catchUp = CronSchedule.CatchUp(rawValue: catchUp) else {
+            guard let catchUp = CronCatchUp(rawValue: catchUp) else {
                 throw usage("--catch-up must be skip, last or all")
             }
+            guard let overlap = CronOverlap(rawValue: overlap) else {
+                throw usage("--overlap must be allow, skip or wait")
+            }
+            var schedule: CronSchedule
             do {
-                return CronSchedule(
+                schedule = CronSchedule(
                     name: name, expression: try CronExpression(every), zone: zone,
-                    type: try JobType(validating: type), payload: try RawJSON(payload).text,
-                    catchUp: catchUp, subject: subject)
+                    type: try JobType(validating: type), payload: try RawJSON(payload).text, catchUp: catchUp,
+                    overlap: overlap)
             } catch let error as InvalidCronExpression {
                 throw usage("--every: \(error)")
             } catch let error as JobTypeError {
@@ -74,6 +99,58 @@ struct CronCommand: AsyncParsableCommand {
             } catch {
                 throw usage("--payload: \(error)")
             }
+            guard schedule.payload.utf8.count <= payloadBytesMax else {
+                throw usage("--payload can have at most \(payloadBytesMax) bytes")
+            }
+            try addOptions(to: &schedule.job)
+            return schedule
+        }
+
+        private func addOptions(to job: inout Job) throws {
+            if let deadline {
+                guard let length = Backoff.duration(deadline), length > .zero, length <= JobDocument.delayMax else {
+                    throw usage("--deadline must be a time with a unit, such as 30s or 2h, and at most ten years")
+                }
+                job.deadline = length
+            }
+            guard (1...RetryPolicy.attemptsCeiling).contains(attempts ?? 1) else {
+                throw usage("--attempts must be from 1 to \(RetryPolicy.attemptsCeiling)")
+            }
+            do { job.backoff = try backoff.map(Backoff.init(parsing:)) } catch { throw usage("--backoff: \(error)") }
+            for (option, text) in [
+                ("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject),
+            ] {
+                if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw usage("\(option) \(flaw)") }
+            }
+            (job.attemptsMax, job.isUrgent) = (attempts, urgent)
+            (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
+        }
+    }
+
+    /// A schedule as JSON.
+    private struct View: Encodable {
+        struct Tick: Encodable {
+            let tick, reason: String
+            let job: String?
+        }
+
+        let name, every, zone, type, payload, catchUp, overlap, state, next: String
+        let deadline, backoff, replyTo, correlationId, subject, fault, waitsFor, last: String?
+        let attempts: Int?
+        let urgent, paused: Bool
+        let skipped: Int
+        let skippedTicks: [Tick]?
+
+        init(_ record: CronRecord, _ ticks: [SkippedTick]? = nil) {
+            (name, every, zone, type, payload) = (
+                record.name, record.expression, record.zone, record.type, record.payload
+            )
+            (catchUp, overlap, state, next) = (record.catchUp, record.overlap, record.state, record.nextAt)
+            (deadline, backoff, attempts) = (record.deadline.map(Backoff.text), record.backoff, record.attemptsMax)
+            (replyTo, correlationId, subject) = (record.replyTo, record.correlationID, record.subject)
+            (fault, waitsFor, last) = (record.fault, record.waitsFor, record.lastAt)
+            (urgent, paused, skipped) = (record.isUrgent, record.paused, record.skipped)
+            skippedTicks = ticks?.map { Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description) }
         }
     }
 
@@ -85,30 +162,100 @@ struct CronCommand: AsyncParsableCommand {
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
-        struct Line: Encodable {
-            let name, every, zone, type, payload, catchUp: String
-            let paused: Bool
-            let next: String
-            let last: String?
+        func run() async throws {
+            try await report {
+                let records = try await settings.load().withCurrentStore("gaia cron list") { try await $0.schedules() }
+                if json { return Terminal.print(try Terminal.json(records.map { View($0) })) }
+                let rows = records.map { record -> [String] in
+                    [
+                        record.name, record.expression, record.zone, record.type, record.catchUp, record.overlap,
+                        record.state, record.paused ? "-" : record.nextAt, record.lastAt ?? "-",
+                        Terminal.grouped(record.skipped),
+                    ]
+                }
+                Terminal.print(
+                    Terminal.table(
+                        [
+                            "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last",
+                            "skipped",
+                        ],
+                        rows))
+            }
+        }
+    }
+
+    /// `gaia cron show`
+    struct Show: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Show a schedule and the ticks that it has skipped.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The schedule's name.")
+        var name: String
+        @Flag(name: .long, help: "Print JSON, with all skipped ticks that the ledger has.")
+        var json = false
+
+        private static let ticksMax = 50
+
+        func run() async throws {
+            try await report {
+                let (record, ticks) = try await settings.load().withCurrentStore("gaia cron show") { store in
+                    guard let record = try await store.schedule(named: name) else { throw CronCommand.notFound(name) }
+                    return (record, try await store.skippedTicks(of: name))
+                }
+                if json { return Terminal.print(try Terminal.json(View(record, ticks))) }
+                let facts =
+                    record.facts + [
+                        ("payload", record.payload), ("next", record.nextAt), ("last", record.lastAt ?? "-"),
+                    ]
+                Terminal.print(Terminal.table(["schedule", record.name], facts.map { [$0.0, $0.1] }))
+                if ticks.isEmpty { return }
+                let rows = ticks.prefix(Self.ticksMax).map {
+                    [$0.tick, $0.reason.rawValue, $0.reason.explanation(job: $0.job)]
+                }
+                Terminal.print("\n" + Terminal.table(["skipped tick", "reason", "why"], rows))
+                if ticks.count > rows.count { Terminal.print("to see older ticks, add --json") }
+            }
+        }
+    }
+
+    /// `gaia cron run`
+    struct Run: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Create a job of a schedule now.",
+            discussion: """
+                This also works for a paused schedule, and does not move its next tick. The job's key is cron/NAME/run-ID. \
+                Exit status 65 if the schedule allows no overlap and an earlier job has not ended.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The schedule's name.")
+        var name: String
+        @Option(
+            name: .long, help: "Names the run, so that repeating the command creates no second job; default: random.")
+        var id: String?
+        @Flag(name: .long, help: "Create the job even if an earlier one has not ended.")
+        var force = false
+
+        func validate() throws {
+            if let id, !CronRunAnswer.isID(id) { throw ValidationError("--id: \(CronRunAnswer.idRule)") }
         }
 
         func run() async throws {
             try await report {
-                let lines = try await settings.load().withStore("gaia cron list") { try await $0.schedules() }.map {
-                    Line(
-                        name: $0.name, every: $0.expression, zone: $0.zone, type: $0.type, payload: $0.payload,
-                        catchUp: $0.catchUp, paused: $0.paused, next: $0.nextAt, last: $0.lastAt)
+                let answer = try await settings.load().withCurrentStore("gaia cron run") {
+                    try await $0.runSchedule(name, id: id ?? UUID().uuidString.lowercased(), ignoresOverlap: force)
                 }
-                if json { return Terminal.print(try Terminal.json(lines)) }
-                Terminal.print(
-                    Terminal.table(
-                        ["schedule", "every", "zone", "type", "catch up", "next", "last"],
-                        lines.map {
-                            [
-                                $0.name, $0.every, $0.zone, $0.type, $0.catchUp, $0.paused ? "paused" : $0.next,
-                                $0.last ?? "-",
-                            ]
-                        }))
+                guard let answer else { throw CronCommand.notFound(name) }
+                switch answer.outcome {
+                case .scheduled, .duplicate: Terminal.print("\(answer.job) \(answer.outcome.rawValue)")
+                case .conflict:
+                    throw ProcessFailure(
+                        .refused, "another producer has used the key \(answer.job); choose another --id")
+                case .overlap:
+                    throw ProcessFailure(
+                        .refused,
+                        "\(answer.job) has not ended, and the schedule allows no overlap; wait, or add --force")
+                }
             }
         }
     }
@@ -116,7 +263,7 @@ struct CronCommand: AsyncParsableCommand {
     /// `gaia cron pause`
     struct Pause: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Pause a schedule; its ticks count as missed.")
+            abstract: "Pause a schedule; when you resume it, --catch-up decides about its missed ticks.")
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {
@@ -145,13 +292,17 @@ struct CronCommand: AsyncParsableCommand {
         }
     }
 
+    private static func notFound(_ name: String) -> ProcessFailure {
+        ProcessFailure(.notFound, "there is no schedule '\(name)'; to see all: gaia cron list")
+    }
+
     private static func change(
         _ name: String, _ settings: SettingsOptions, _ word: String,
         _ change: @escaping @Sendable (FleetStore, String) async throws -> Bool
     ) async throws {
         try await report {
-            guard try await settings.load().withStore("gaia cron", { try await change($0, name) }) else {
-                throw ProcessFailure(.notFound, "there is no schedule '\(name)'; to see all: gaia cron list")
+            guard try await settings.load().withCurrentStore("gaia cron", { try await change($0, name) }) else {
+                throw notFound(name)
             }
             Terminal.print("\(name): \(word)")
         }

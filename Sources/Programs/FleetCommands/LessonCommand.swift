@@ -3,11 +3,11 @@ import FleetConfiguration
 import FleetModel
 import FleetStore
 
-/// `gaia lesson create|list|progress|close`
+/// `gaia lesson create|list|progress|close|open`
 struct LessonCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "lesson", abstract: "Manage lessons, the groups of tasks that sessions work on.",
-        subcommands: [Create.self, List.self, ShowProgress.self, Close.self])
+        subcommands: [Create.self, List.self, ShowProgress.self, Close.self, Open.self])
 
     /// The most tasks to print.
     private static let pageSize = 100
@@ -30,7 +30,7 @@ struct LessonCommand: AsyncParsableCommand {
 
     struct Create: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Create a lesson, or open a closed one again.",
+            abstract: "Create a lesson, or change its title. A closed lesson stays closed.",
             discussion: "A task can also name a lesson that you have not created.")
 
         @OptionGroup var settings: SettingsOptions
@@ -41,8 +41,29 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withCurrentStore("gaia lesson") {
-                    try await $0.putLesson(name, title: title, isClosed: false)
+                let isClosed = try await settings.load().withCurrentStore("gaia lesson") {
+                    try await $0.putLesson(name, title: title)
+                }
+                Terminal.print(
+                    isClosed
+                        ? "the lesson \(name) stays closed; to open it: gaia lesson open \(name)"
+                        : "the lesson \(name) is open")
+            }
+        }
+    }
+
+    struct Open: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Open a closed lesson again.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The lesson's name.")
+        var name: String
+
+        func run() async throws {
+            try await report {
+                try await settings.load().withCurrentStore("gaia lesson") { store in
+                    _ = try await find(name, store)
+                    try await store.putLesson(name, isClosed: false)
                 }
                 Terminal.print("the lesson \(name) is open")
             }

@@ -91,7 +91,7 @@ struct LimitCommand: AsyncParsableCommand {
         @Option(name: .long, help: "Units per second; 'none' removes the rate.")
         var rate: LimitNumber?
         @Option(
-            name: .long, help: "The largest burst in units; default: what the rate allows in 0.1 s.")
+            name: .long, help: "The largest burst in units; default: what a new rate allows in 0.1 s.")
         var burst: Double?
         @Option(name: .long, help: "How many calls can run at once; 'none' removes this limit.")
         var concurrency: LimitNumber?

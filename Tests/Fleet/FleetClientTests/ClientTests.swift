@@ -69,6 +69,25 @@ struct ClientTests {
         }
     }
 
+    @Test("It adds a schedule with the options of its jobs, and refuses options that cannot apply")
+    func schedule() async throws {
+        try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
+            try await client(fleet.place.amqp).withConnection { client in
+                let cron = CronRequest(expression: try CronExpression("@yearly"), overlap: .wait)
+                let options = JobOptions(deadline: .seconds(90), isUrgent: true)
+                for _ in 0..<2 { try await client.schedule(work("a"), name: "bell", cron: cron, options: options) }
+                let stored = try #require(try await fleet.store.schedule(named: "bell"))
+                #expect(stored.overlap == "wait" && stored.deadline == .seconds(90) && stored.isUrgent)
+                #expect(stored.replyTo == nil)
+                let error = try await thrown {
+                    try await client.schedule(
+                        work("a"), name: "late", cron: cron, options: JobOptions(delay: .seconds(1)))
+                }
+                #expect("\(String(describing: error))".contains("cannot be combined"))
+            }
+        }
+    }
+
     @Test("Each way in which a job can fail has its own error")
     func failures() async throws {
         let definition = Work.definition(recorder) { work, _ in

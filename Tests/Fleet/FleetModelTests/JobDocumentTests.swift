@@ -175,7 +175,8 @@ struct CronRequestTests {
     func defaults() throws {
         let document = try read(#"{"every":"30 7 * * mon-fri"}"#)
         let cron = try #require(document.cron)
-        #expect((cron.expression.description, cron.zone, cron.catchUp) == ("30 7 * * mon-fri", "UTC", .skip))
+        #expect((cron.expression.description, cron.zone, cron.catchUp) == ("30 7 * * mon-fri", "UTC", .last))
+        #expect(cron.overlap == .allow)
         #expect(!document.isImmediate && document.with { $0.producer = "x" }.cron == cron)
         let whole = try read(
             #"{"every":"@daily","zone":"Europe/Berlin","catch_up":"all"}"#,
@@ -198,6 +199,7 @@ struct CronRequestTests {
             ("5", "must be an object"), ("{}", "'every' is missing"), (#"{"every":5}"#, "'every' must be a string"),
             (#"{"every":"x"}"#, "'every'"), (#"{"every":"@daily","zone":""}"#, "'zone'"),
             (#"{"every":"@daily","zone":"a\u0000"}"#, "'zone'"), (#"{"every":"@daily","catch_up":"x"}"#, "'catch_up'"),
+            (#"{"every":"@daily","overlap":"queue"}"#, "'overlap' must be one of allow, skip, wait"),
             (#"{"every":"@daily","more":1}"#, "'more' is not a member of 'cron'"),
             (#"{"every":"5/9223372036854775807 * * * *","catch_up":"x"}"#, "'catch_up'"),
         ])
@@ -206,14 +208,22 @@ struct CronRequestTests {
         #expect(error?.description.contains(words) == true, "\(String(describing: error))")
     }
 
+    @Test("A schedule takes the options of a job, and keeps them when it is written as a line")
+    func options() throws {
+        let document = try read(
+            #"{"every":"@daily","overlap":"wait"}"#,
+            #","deadline_ms":5,"correlation_id":"c","backoff":"fixed 5s","urgent":true"#)
+        #expect(document.cron?.overlap == .wait && document.job.isUrgent)
+        #expect(try JobDocument(Array(document.line.utf8)) == document)
+    }
+
     @Test(
-        "Members that schedules do not support are rejected",
-        arguments: ["delay_ms", "deadline_ms", "correlation_id", "backoff", "urgent"])
-    func members(name: String) {
-        let values = ["correlation_id": #""c""#, "backoff": #""fixed 5s""#, "urgent": "true"]
+        "Members that cannot apply to a schedule are rejected",
+        arguments: [("delay_ms", "5"), ("after", #"["api/a"]"#)])
+    func members(name: String, value: String) {
         let error = #expect(throws: InvalidJobDocument.self) {
-            try read(#"{"every":"@daily"}"#, #","\#(name)":\#(values[name] ?? "5")"#)
+            try read(#"{"every":"@daily"}"#, #","\#(name)":\#(value)"#)
         }
-        #expect(error?.description == "'\(name)' cannot be combined with 'cron'; remove one of them")
+        #expect(error?.description.hasPrefix("'\(name)' cannot be combined with 'cron', because") == true)
     }
 }

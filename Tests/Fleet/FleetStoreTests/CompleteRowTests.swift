@@ -111,7 +111,7 @@ struct CompleteRowTests {
             let store = ledger.store
             let term = try await store.beginTerm(name: "d")
             try await store.put(
-                CronSchedule(name: "n", expression: try CronExpression("* * * * *"), type: "test.do.v1", payload: "{}"))
+                CronSchedule(name: "n", expression: try CronExpression("@yearly"), type: "test.do.v1", payload: "{}"))
             try await ledger.pool.script("update gaia.cron set next_at = now(), zone = 'Mars/Base'")
             let unknownZone = await #expect(throws: InvalidSchedule.self) { try await store.dueTicks(atMost: 9) }
             #expect(unknownZone?.name == "n")

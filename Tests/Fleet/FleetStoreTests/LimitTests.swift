@@ -205,6 +205,8 @@ struct LimitTests {
             try await store.setLimit("n", rate: nil, concurrency: 4)
             #expect(try await store.limitRules().rules == [LimitRule(name: "n", rate: 100, burst: 10, concurrency: 4)])
             try await store.setLimit("n", rate: 2, burst: 30)
+            // The same rate again keeps the burst.
+            try await store.setLimit("n", rate: 2)
             #expect(try await store.limitRules().rules == [LimitRule(name: "n", rate: 2, burst: 30, concurrency: 4)])
             try await store.setLimit("n", rate: 0)
             #expect(try await store.limitRules().rules == [LimitRule(name: "n", concurrency: 4)])

@@ -6,7 +6,7 @@ import Testing
 @Suite("Schedules")
 struct ScheduleTests {
     private func schedule(
-        _ every: String, zone: String = "UTC", catchUp: CronSchedule.CatchUp = .skip
+        _ every: String, zone: String = "UTC", catchUp: CronCatchUp = .skip
     ) throws -> CronSchedule {
         CronSchedule(
             name: "n", expression: try CronExpression(every), zone: zone, type: "test.do.v1", payload: "{}",
@@ -31,12 +31,12 @@ struct ScheduleTests {
     func once() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
-            try await ledger.store.put(try schedule("* * * * *"))
+            try await ledger.store.put(try schedule("@yearly", catchUp: .last))
             try await ledger.pool.script("update gaia.cron set next_at = date_trunc('minute', now())")
             let ticks = try await ledger.store.dueTicks(atMost: 10)
             let tick = try #require(ticks.first)
             let made = try await withThrowingTaskGroup(of: Bool.self) { group in
-                for _ in 0..<8 { group.addTask { try await ledger.store.handle(tick, term: term) } }
+                for _ in 0..<8 { group.addTask { try await !ledger.store.handle(tick, term: term).isEmpty } }
                 return try await group.reduce(into: 0) { $0 += $1 ? 1 : 0 }
             }
             #expect(made == 1)
@@ -54,16 +54,16 @@ struct ScheduleTests {
             try await ledger.store.put(try schedule("* * * * *"))
             try await ledger.pool.script("update gaia.cron set next_at = now()")
             for tick in try await ledger.store.dueTicks(atMost: 10) {
-                #expect(try await !ledger.store.handle(tick, term: old))
+                #expect(try await ledger.store.handle(tick, term: old).isEmpty)
             }
             #expect(try await ledger.store.due(atMost: 10).isEmpty)
         }
     }
 
     @Test(
-        "Of missed ticks, none, the last or all create a job, as configured",
-        arguments: [(CronSchedule.CatchUp.skip, 0), (.last, 1), (.all, 6)])
-    func missed(_ catchUp: CronSchedule.CatchUp, _ expected: Int) async throws {
+        "Of missed ticks, none, the last or all create a job, as configured, and the others are recorded",
+        arguments: [(CronCatchUp.skip, 0), (.last, 1), (.all, 6)])
+    func missed(_ catchUp: CronCatchUp, _ expected: Int) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
             // Every ten minutes, with the last tick about five minutes ago, whatever the time is now.
@@ -73,6 +73,8 @@ struct ScheduleTests {
             let start = "date_trunc('minute', now()) - interval '55 minutes'"
             let (keys, _) = try await run(ledger, from: start, term: term)
             #expect(keys.count == expected)
+            let skipped = try await ledger.store.skippedTicks(of: "n")
+            #expect(skipped.map(\.reason) == Array(repeating: .missed, count: 6 - expected))
             #expect(try await ledger.store.dueTicks(atMost: 10).isEmpty)
         }
     }
@@ -87,6 +89,7 @@ struct ScheduleTests {
                 "0 * * * *", "2024-10-26 23:00Z",
                 ["2024-10-26T23:00Z", "2024-10-27T00:00Z", "2024-10-27T01:00Z", "2024-10-27T02:00Z"]
             ),
+            ("0 * * * sat", "2024-10-26 21:00Z", ["2024-10-26T21:00Z", "2024-11-01T23:00Z", "2024-11-02T00:00Z"]),
             ("0 * * * *", "2024-03-31 00:00Z", ["2024-03-31T00:00Z", "2024-03-31T01:00Z", "2024-03-31T02:00Z"]),
         ])
     func clocks(_ every: String, _ start: String, _ ticks: [String]) async throws {

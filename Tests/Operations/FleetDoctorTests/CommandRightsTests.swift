@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStack
+import FleetStore
 import FleetTestKit
 import Foundation
 import TestSupport
@@ -172,6 +173,10 @@ private struct Bench {
     private func filled(_ word: String, _ command: String) async throws -> String {
         switch word {
         case "TYPE": return "gaia.noop.v1"
+        case "NAME" where command.hasPrefix("gaia cron show"):
+            try await fleet.store.put(
+                CronSchedule(name: "shown", expression: CronExpression("@yearly"), type: "gaia.noop.v1", payload: "{}"))
+            return "shown"
         case "NAME": return "nightly"
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()
         case "ID": return String(try await fleet.store.putKey(hash: String(repeating: "0", count: 64), principal: "a"))

@@ -166,6 +166,11 @@ struct DashboardTests {
         try await visitor.act("Resume", asks: false, "was resumed")
         try await visitor.act("Remove", "was removed")
         try await visitor.sees("There are no schedules")
+        try await store.put(
+            CronSchedule(
+                name: "bell", expression: CronExpression("@yearly"), type: Work.type, payload: #"{"text":"a"}"#))
+        try await visitor.open("/schedules?name=bell", showing: "No skipped ticks")
+        try await visitor.act("Run now", "was created")
 
         try await visitor.open("/limits", showing: "No limits")
         try await visitor.fill("limit", "mail")

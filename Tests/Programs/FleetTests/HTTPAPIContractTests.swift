@@ -21,7 +21,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 11), (["workers"], 10), (["memories"], 8),
+            (["jobs", "schedules", "registry", "service"], 13), (["workers"], 10), (["memories"], 8),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         let isPull = tags == ["workers"]
@@ -71,6 +71,8 @@ struct HTTPAPIContractTests {
                 ("/v1/jobs/{subsystem}/{key}", "get", ["200", "401", "404", "500"]),
                 ("/v1/jobs/{subsystem}/{key}", "delete", ["200", "202", "401", "409", "500"]),
                 ("/v1/schedules", "get", ["200", "401", "500"]),
+                ("/v1/schedules/{name}", "get", ["200", "401", "404", "500"]),
+                ("/v1/schedules/{name}/run", "post", ["200", "202", "401", "404", "409", "415", "422", "500"]),
                 ("/v1/schedules/{name}", "delete", ["200", "401", "404", "500"]),
                 ("/healthz", "get", ["200"]), ("/openapi.json", "get", ["200"]),
             ]

@@ -314,10 +314,13 @@ struct PullTests {
             #expect(renewal["answer"]?.string == "Spaces" && renewal["status"]?.string == "draining")
 
             #expect(try await pull.gaia("lesson", "close", "l", "--cancel").contains("2 tasks were cancelled"))
+            #expect(try await pull.gaia("lesson", "create", "l", "--title", "Parsers").contains("stays closed"))
             try await session.send("release", job: task)
             try await pull.enqueue(SessionTask(title: "Late", lesson: "l"), key: "d")
             #expect(try await pull.fleet.mailbox.reply("d").errorCode == "lesson.closed")
             #expect(try await pull.store.lessons().map { [$0.done, $0.cancelled, $0.failed] } == [[1, 2, 1]])
+            try await pull.gaia("lesson", "open", "l")
+            #expect(try await pull.store.lessons().map(\.closed) == [false])
         }
     }
 }

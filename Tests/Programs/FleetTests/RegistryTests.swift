@@ -41,7 +41,10 @@ struct RegistryTests {
             #expect(try await next().contains(#""address":"10.0.0.1","port":8000,"weight":100,"health":"up""#))
 
             try await eventually("both servers to register") { try await web.count("instance") == 3 }
+            let route = GatewayRoute(prefix: "/chat", target: .service("chat"))
+            try await store.putRoute(route)
             let version = try await store.gatewayVersion()
+            try await store.putRoute(route)
             try await web.register("chat/a")
             #expect(try await store.gatewayVersion() == version)
             try await web.register("other/a")

@@ -304,6 +304,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 #variable_conflict use_column
 declare
     rule gaia.limit_rule;
+    is_new_rate boolean;
 begin
     perform gaia.limit_check_name(limit_set.name, 'limit');
     if limit_set.rate < 0 or limit_set.rate > 1e12 or (limit_set.rate > 0 and limit_set.rate < 1e-6)
@@ -319,12 +320,14 @@ begin
             using errcode = 'program_limit_exceeded',
             hint = 'use a pattern such as api.host.* for many names';
     end if;
+    -- The same rate again must not reset a burst that was set later.
+    is_new_rate := limit_set.rate is not null and limit_set.rate is distinct from rule.rate;
     rule.rate := nullif(coalesce(limit_set.rate, rule.rate), 0);
     rule.concurrency := nullif(coalesce(limit_set.concurrency, rule.concurrency), 0);
     rule.burst := case
         when rule.rate is null then null
         when limit_set.burst is not null then limit_set.burst
-        when limit_set.rate is null then rule.burst
+        when not is_new_rate then rule.burst
         else greatest(1, rule.rate / 10) end;
     if rule.rate is null and rule.concurrency is null then
         raise exception 'the limit ''%'' would have neither a rate nor a concurrency', limit_set.name
@@ -335,11 +338,14 @@ begin
         raise exception 'a burst needs a rate, and the limit ''%'' has none', limit_set.name
             using errcode = 'invalid_parameter_value';
     end if;
-    insert into gaia.limit_rule (name, rate, burst, concurrency)
+    insert into gaia.limit_rule as r (name, rate, burst, concurrency)
     values (limit_set.name, rule.rate, rule.burst, rule.concurrency)
     on conflict (name) do update
-    set rate = excluded.rate, burst = excluded.burst, concurrency = excluded.concurrency, set_at = now();
-    perform pg_notify('gaia_limit', '');
+    set rate = excluded.rate, burst = excluded.burst, concurrency = excluded.concurrency, set_at = now()
+    where (r.rate, r.burst, r.concurrency) is distinct from (excluded.rate, excluded.burst, excluded.concurrency);
+    if found then
+        perform pg_notify('gaia_limit', '');
+    end if;
 end
 $$;
 

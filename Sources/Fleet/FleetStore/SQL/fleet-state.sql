@@ -16,8 +16,8 @@ select
     coalesce((select extract(epoch from now() - min(s.since)) from gaia.stuck_bucket s
         where not exists (select from gaia.pause p where p.scope in ('*', s.subsystem))), 0)::float8 as stuck_offer_seconds,
     (select count(*) from gaia.cron where not paused)::int8 as schedules,
-    coalesce((select extract(epoch from now() - min(next_at)) from gaia.cron where not paused and next_at <= now()), 0)::float8
-        as schedule_late_seconds,
+    coalesce((select max(late_seconds) from gaia.cron_status), 0)::float8 as schedule_late_seconds,
+    (select count(*) from gaia.cron_status where is_skipping or is_behind or fault is not null)::int8 as schedules_skipping,
     (select count(*) from pg_stat_activity where datname = current_database())::int8 as sessions,
     current_setting('max_connections')::int8 as sessions_max,
     -- Only the sessions that this role can see.

@@ -50,6 +50,20 @@ with now_leading as (
 ), replays as (
     delete from gaia.group_replay
     where state <> 'running' and started_at < now() - interval '90 days' and exists (select from now_leading)
+), cron_jobs as (
+    delete from gaia.cron_job
+    where ctid = any (array(
+        select r.ctid
+        from gaia.cron_job r
+        where exists (select from now_leading)
+          and coalesce(
+            (select j.state in ('succeeded', 'cancelled') from gaia.job j where j.subsystem = r.subsystem and j.key = r.key), true)
+        for update of r skip locked))
+), cron_skips as (
+    delete from gaia.cron_skip
+    where ctid = any (array(
+        select ctid from gaia.cron_skip where at < now() - interval '90 days' and exists (select from now_leading)
+        for update skip locked))
 ), closings as (
     delete from gaia.limit_closed c where c.until < now() and exists (select from now_leading)
     returning 1

@@ -9,6 +9,7 @@ enum Verb: String {
     case replayGroup = "replay group"
     case stopReplay = "stop replay"
     case dropGroup = "drop group"
+    case runSchedule = "run schedule"
     case pauseSchedule = "pause schedule"
     case resumeSchedule = "resume schedule"
     case removeSchedule = "remove schedule"
@@ -74,6 +75,7 @@ extension PageContext {
         case .answer: answerSession()
         case .drain: drainSession()
         case .pauseSchedule, .resumeSchedule: pauseSchedule(verb == .pauseSchedule)
+        case .runSchedule: try runSchedule()
         case .removeSchedule: removeSchedule()
         case .setLimit: try setLimit()
         case .openLimit: openLimit()

@@ -1,0 +1,307 @@
+import FleetModel
+import FleetStore
+import PostgresClient
+import Testing
+
+/// A ledger with a leader and the yearly schedule `n`. Tests move its next tick to past years, so no tick falls due by itself.
+private struct Bench {
+    let ledger: Ledger
+    let term: Int64
+    var store: FleetStore { ledger.store }
+
+    static func schedule(
+        _ name: String = "n", every: String = "@yearly", payload: String = #"{"n":1}"#, catchUp: CronCatchUp = .last,
+        overlap: CronOverlap = .allow
+    ) throws -> CronSchedule {
+        CronSchedule(
+            name: name, expression: try CronExpression(every), type: "test.do.v1", payload: payload, catchUp: catchUp,
+            overlap: overlap)
+    }
+
+    static func with(_ schedule: CronSchedule, _ body: @Sendable (Bench) async throws -> Void) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.put(schedule)
+            try await body(Bench(ledger: ledger, term: try await ledger.store.beginTerm(name: "d")))
+        }
+    }
+
+    func texts(_ sql: String) async throws -> [String] {
+        try await ledger.pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
+    }
+
+    /// Makes this many ticks of each schedule due.
+    func makeDue(_ ticks: Int = 1) async throws {
+        try await ledger.pool.script(
+            """
+            update gaia.cron set retry_at = null, checked_at = null,
+                next_at = (date_trunc('year', now() at time zone 'UTC') - interval '\(ticks - 1) years') at time zone 'UTC'
+            """)
+    }
+
+    /// Does what the leader does, until there is nothing new.
+    @discardableResult
+    func lead(atMost limit: Int = 10) async throws -> [TickOutcome.Kind] {
+        var kinds: [TickOutcome.Kind] = []
+        while true {
+            var outcomes: [TickOutcome] = []
+            for tick in try await store.dueTicks(atMost: limit) { outcomes += try await store.handle(tick, term: term) }
+            if outcomes.isEmpty { return kinds }
+            kinds += outcomes.flatMap { Array(repeating: $0.kind, count: $0.count) }
+        }
+    }
+
+    /// Creates a job of `n` by hand.
+    @discardableResult
+    func run(_ id: String = "a", of name: String = "n") async throws -> JobIdentity {
+        try #require(try await store.runSchedule(name, id: id)).job
+    }
+
+    func set(_ state: String, where condition: String = "true") async throws {
+        let isFinal = JobState(rawValue: state)?.isFinal == true
+        try await ledger.pool.script(
+            """
+            update gaia.job set state = '\(state)', payload_hash = 'x', worker = 1, epoch = 1, claimed_at = now(),
+                finished_at = \(isFinal ? "now()" : "null") where \(condition)
+            """)
+    }
+
+    func record() async throws -> CronRecord { try #require(try await store.schedule(named: "n")) }
+    func problems() async throws -> [CronProblem] { try await store.overview().schedules }
+}
+
+@Suite("Putting a schedule again")
+struct SchedulePutTests {
+    @Test("The same schedule writes nothing, also if it is spelled differently")
+    func identical() async throws {
+        try await Bench.with(Bench.schedule(catchUp: .all)) { bench in
+            try await bench.makeDue(3)
+            #expect(try await bench.store.pauseSchedule("n", true))
+            let before = try await bench.texts("select xmin::text || c::text from gaia.cron c")
+            let answer = try await bench.store.put(
+                Bench.schedule(every: "0 0 1 jan *", payload: #"{"n":1e0}"#, catchUp: .all))
+            #expect(!answer.isChanged && answer.isPaused)
+            #expect(try await bench.texts("select xmin::text || c::text from gaia.cron c") == before)
+            #expect(try await bench.store.pauseSchedule("n", false))
+            #expect(try await bench.lead() == [.created, .created, .created])
+        }
+    }
+
+    @Test("Each changed option is stored and reaches the job, and the pause and the due ticks stay")
+    func options() async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            try await bench.makeDue(2)
+            #expect(try await bench.store.pauseSchedule("n", true))
+            let next = try await bench.record().nextAt
+            var schedule = try Bench.schedule(payload: #"{"n":2}"#, catchUp: .all)
+            let changes: [(inout Job) -> Void] = [
+                { _ in }, { $0.deadline = .seconds(90) }, { $0.attemptsMax = 3 }, { $0.backoff = .fixed(.seconds(5)) },
+                { $0.isUrgent = true }, { $0.replyTo = "r" }, { $0.correlationID = "c" }, { $0.subject = "s" },
+            ]
+            for change in changes {
+                change(&schedule.job)
+                let answer = try await bench.store.put(schedule)
+                #expect(answer.isChanged && answer.isPaused && answer.nextAt == next)
+                #expect(try await !bench.store.put(schedule).isChanged)
+            }
+            #expect(try await bench.store.pauseSchedule("n", false))
+            try await bench.lead()
+            let jobs = try await bench.texts(
+                """
+                select concat_ws(' ', payload, deadline, attempts_max, backoff, urgent, reply_to, correlation_id, subject)
+                from gaia.job
+                """)
+            #expect(jobs == Array(repeating: #"{"n":2} 00:01:30 3 fixed 5s t r c s"#, count: 2))
+        }
+    }
+
+    @Test("New times start now, and the due ticks of the old times are recorded as skipped")
+    func times() async throws {
+        try await Bench.with(Bench.schedule(catchUp: .all)) { bench in
+            try await bench.makeDue(3)
+            #expect(try await bench.store.put(Bench.schedule(every: "0 0 29 2 *", catchUp: .all)).skipped == 3)
+            #expect(try await bench.store.skippedTicks(of: "n").map(\.reason) == [.changed, .changed, .changed])
+            #expect(try await bench.record().nextAt.contains("-02-29T"))
+            #expect(try await bench.lead().isEmpty)
+        }
+    }
+
+    @Test("A corrected schedule ends the pause that the leader made because of its fault")
+    func corrected() async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            try await bench.ledger.pool.script("update gaia.cron set expression = 'never', next_at = now()")
+            #expect(try await bench.store.pauseSchedule("n", true, fault: "no expression"))
+            #expect(try await bench.problems().map(\.isInvalid) == [true])
+            #expect(try await !bench.store.put(Bench.schedule()).isPaused)
+            #expect(try await bench.problems().isEmpty)
+        }
+    }
+}
+
+@Suite("Ticks that are late or overlap")
+struct TickTests {
+    @Test("A late tick raises an alarm, and by default creates its job when a dispatcher is back")
+    func late() async throws {
+        let schedule = CronSchedule(
+            name: "n", expression: try CronExpression("@yearly"), type: "test.do.v1", payload: "{}")
+        try await Bench.with(schedule) { bench in
+            try await bench.ledger.pool.script("update gaia.cron set next_at = now() - interval '80 seconds'")
+            #expect(try await bench.problems().map { $0.overdueSeconds != nil } == [true])
+            #expect(try await bench.lead() == [.created])
+            #expect(try await bench.problems().isEmpty)
+        }
+    }
+
+    @Test("Missed ticks raise an alarm, but ticks during a pause do not", arguments: [false, true])
+    func alarm(wasPaused: Bool) async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            if wasPaused {
+                #expect(try await bench.store.pauseSchedule("n", true))
+                try await bench.ledger.pool.script("update gaia.cron set last_pause = tstzrange('2000-01-01', null)")
+                #expect(try await bench.store.pauseSchedule("n", false))
+            }
+            try await bench.makeDue(3)
+            let skipped = TickOutcome.Kind.skipped(wasPaused ? .paused : .missed)
+            #expect(try await bench.lead() == [skipped, skipped, .created])
+            #expect(try await bench.problems().map(\.isSkipping) == (wasPaused ? [] : [true]))
+            #expect(try await bench.store.fleetState().schedulesSkipping == (wasPaused ? 0 : 1))
+        }
+    }
+
+    @Test("All skipped ticks are counted, but only the latest are kept, and retention removes old ones")
+    func bounded() async throws {
+        try await Bench.with(Bench.schedule(every: "0 0 * 1 *")) { bench in
+            try await bench.makeDue(100)
+            let skipped = try await bench.lead().count { $0 == .skipped(.missed) }
+            #expect(try await bench.record().skipped == skipped && skipped >= 99 * 31)
+            #expect(try await bench.texts("select count(*)::text from gaia.cron_skip") == ["\(SkippedTick.keptMax)"])
+            try await bench.ledger.pool.script("update gaia.cron_skip set at = at - interval '91 days'")
+            _ = try await bench.store.retainRest(Retention(), term: bench.term)
+            #expect(try await bench.store.skippedTicks(of: "n").isEmpty)
+        }
+    }
+
+    @Test("Only a job that has not ended is in the way of a tick", arguments: CronOverlap.allCases)
+    func predecessors(_ overlap: CronOverlap) async throws {
+        try await Bench.with(Bench.schedule(overlap: overlap)) { bench in
+            let blocked: [CronOverlap: TickOutcome.Kind] = [
+                .allow: .created, .skip: .skipped(.overlap), .wait: .waiting,
+            ]
+            for state in JobState.allCases {
+                try await bench.ledger.pool.script("delete from gaia.job; update gaia.cron set waits_for = null")
+                try await bench.run(state.rawValue)
+                try await bench.set(state.rawValue)
+                try await bench.makeDue()
+                #expect(try await bench.lead().first == (state.isFinal ? .created : blocked[overlap]), "\(state)")
+            }
+        }
+    }
+
+    @Test("A replayed job is in the way again, also after newer jobs and a round of retention")
+    func replayed() async throws {
+        try await Bench.with(Bench.schedule(overlap: .skip)) { bench in
+            let failed = try await bench.run("a")
+            try await bench.set("discarded")
+            try await bench.run("b")
+            try await bench.set("succeeded", where: "key like '%b'")
+            _ = try await bench.store.retainRest(Retention(), term: bench.term)
+            #expect(try await bench.texts("select key from gaia.cron_job") == [failed.key])
+            #expect(try await bench.texts("select gaia.replay('test', '\(failed.key)')") == ["replayed"])
+            try await bench.makeDue()
+            #expect(try await bench.lead() == [.skipped(.overlap)])
+            #expect(try await bench.store.skippedTicks(of: "n").map(\.job) == [failed])
+        }
+    }
+
+    @Test("A tick that waits is not overdue or missed, and only the latest one waits")
+    func waitsOnce() async throws {
+        try await Bench.with(Bench.schedule(overlap: .wait)) { bench in
+            let first = try await bench.run()
+            try await bench.makeDue()
+            #expect(try await bench.lead() == [.waiting])
+            #expect(try await bench.record().waitsFor == first.description)
+            #expect(try await bench.record().state == "waiting")
+            try await bench.store.put(Bench.schedule(catchUp: .skip, overlap: .wait))
+            try await bench.makeDue(3)
+            #expect(try await bench.lead() == [.skipped(.overlap), .skipped(.overlap)])
+            #expect(try await bench.store.cancel(first, reason: "test") == .cancelled)
+            #expect(try await bench.lead() == [.created])
+        }
+    }
+
+    @Test("With catch-up 'all', a limited number of ticks wait, and they run one after another")
+    func waitsInOrder() async throws {
+        try await Bench.with(Bench.schedule(catchUp: .all, overlap: .wait)) { bench in
+            try await bench.makeDue(DueTick.waitingMax + 3)
+            #expect(try await bench.lead() == [.created, .waiting])
+            #expect(try await bench.problems().map(\.isBehind) == [true])
+            try await bench.set("succeeded")
+            #expect(try await bench.lead() == [.skipped(.overlap), .skipped(.overlap), .created, .waiting])
+            try await bench.set("discarded", where: "state = 'scheduled'")
+            #expect(try await bench.lead() == [.created, .waiting])
+        }
+    }
+
+    @Test("Schedules that wait or catch up do not starve others")
+    func fair() async throws {
+        try await Bench.with(Bench.schedule(catchUp: .all)) { bench in
+            try await bench.store.put(Bench.schedule("waits", catchUp: .all, overlap: .wait))
+            try await bench.run(of: "waits")
+            try await bench.makeDue(50)
+            try await bench.store.put(Bench.schedule("other"))
+            try await bench.ledger.pool.script("update gaia.cron set next_at = now() where name = 'other'")
+            var names: Set<String> = []
+            for _ in 0..<3 {
+                let tick = try #require(try await bench.store.dueTicks(atMost: 1).first)
+                _ = try await bench.store.handle(tick, term: bench.term)
+                names.insert(tick.name)
+            }
+            #expect(names == ["n", "waits", "other"])
+        }
+    }
+
+    @Test("An open transaction with the key of a tick holds up only that tick", arguments: [false, true])
+    func openTransaction(commits: Bool) async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            try await bench.store.put(Bench.schedule("other", overlap: .skip))
+            try await bench.store.put(Bench.schedule("third"))
+            let running = try await bench.run(of: "other")
+            try await bench.makeDue()
+            let tick = String(try await bench.record().nextAt.prefix(16)) + "Z"
+            struct Undo: Error {}
+            do {
+                try await bench.ledger.pool.withTransaction { session in
+                    try await session.script(
+                        """
+                        select gaia.enqueue('test.do.v1', '{}', 'cron/n/\(tick)');
+                        select gaia.cancel('test', '\(running.key)');
+                        select gaia.cancel('test', 'cron/third/\(tick)');
+                        """)
+                    let kinds = try await bench.lead()
+                    #expect(kinds.count == 3 && [.locked, .skipped(.overlap), .created].allSatisfy(kinds.contains))
+                    #expect(try await bench.record().state == "overdue")
+                    if !commits { throw Undo() }
+                }
+            } catch is Undo {}
+            try await bench.ledger.pool.script("update gaia.cron set retry_at = null")
+            #expect(try await bench.lead() == [commits ? .skipped(.keyTaken) : .created])
+        }
+    }
+
+    @Test("A run by hand is made once for each id, respects the overlap, and leaves the pause and the next tick")
+    func byHand() async throws {
+        try await Bench.with(Bench.schedule(overlap: .wait)) { bench in
+            let store = bench.store
+            #expect(try await store.pauseSchedule("n", true))
+            let next = try await bench.record().nextAt
+            #expect(try await store.runSchedule("n", id: "a")?.outcome == .scheduled)
+            #expect(try await store.runSchedule("n", id: "a")?.outcome == .duplicate)
+            let refused = try await store.runSchedule("n", id: "b")
+            #expect(refused?.outcome == .overlap && refused?.job.key == "cron/n/run-a")
+            #expect(try await store.runSchedule("n", id: "b", ignoresOverlap: true)?.outcome == .scheduled)
+            #expect(try await store.runSchedule("none", id: "a") == nil)
+            let record = try await bench.record()
+            #expect(record.paused && record.nextAt == next)
+            #expect(try await store.due(atMost: 10).count == 2)
+        }
+    }
+}
