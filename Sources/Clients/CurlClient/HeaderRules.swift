@@ -8,12 +8,13 @@ enum HeaderRules {
         "proxy-connection", "keep-alive",
     ]
 
-    /// Credentials, which must not be sent to another origin. The names after `Proxy-Authorization` are not standardised, but
-    /// many services use them for keys.
-    private static let credentials = [
-        "authorization", "cookie", "proxy-authorization", "x-api-key", "api-key", "apikey", "x-auth-token",
-        "x-access-token", "x-csrf-token",
-        "x-amz-security-token",
+    /// The headers that follow a redirect to another origin. Any other header can be a secret, whatever its name. The list is in
+    /// docs/jobs/api.md.
+    private static let harmless = [
+        "accept", "accept-encoding", "accept-language", "user-agent", "range", "if-range",
+        // Without these, the other origin could not read the body of a 307 or 308, or detect that it is a repeat.
+        "content-type", "content-encoding", "idempotency-key",
+        "traceparent",
     ]
 
     /// Headers that describe a body. They are removed when a redirect turns the request into a GET.
@@ -66,8 +67,8 @@ enum HeaderRules {
         }
     }
 
-    /// Whether to remove a header when a redirect leads to another origin. `Host` would name the wrong server there.
-    static func staysWithOrigin(_ name: String) -> Bool { isIn(credentials, name) || equalIgnoringCase(name, "Host") }
+    /// Whether to remove a header when a redirect leads to another origin.
+    static func staysWithOrigin(_ name: String) -> Bool { !isIn(harmless, name) }
 
     static func describesBody(_ name: String) -> Bool { isIn(content, name) }
 

@@ -35,7 +35,7 @@ public struct BrokerDefinitions: Sendable {
         public var write: String {
             switch self {
             case .worker: "^(amq[.]default|gaia[.](results|events|dead|parked))$"
-            case .dispatcher: "^(amq[.]default|gaia[.](jobs|events|dead))$"
+            case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             case .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             // Operators republish dead-lettered messages.
             case .producer, .operator: "^gaia[.](jobs|enqueue)$"
@@ -158,7 +158,7 @@ public struct BrokerDefinitions: Sendable {
     private static let limits: [Limit] = [
         // Without this limit, a backlog could grow until the broker's disk alarm blocks all publishers, including workers.
         Limit(
-            name: "gaia-intake", pattern: "^gaia[.](jobs[.].+|enqueue|parked)$",
+            name: "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue)$",
             definition: ["max-length-bytes": .number(Double(8 << 30)), "overflow": .string("reject-publish")]),
         Limit(
             name: "gaia-dead-letters", pattern: "^gaia[.](dead|unroutable)$",

@@ -27,7 +27,6 @@ public enum FleetBroker {
     public static let deadQueue = "gaia.dead"
     /// Jobs that a worker of another release may be able to run. The broker returns each to ``jobsExchange`` after a pause.
     public static let parkedExchange = "gaia.parked"
-    public static let parkedQueue = "gaia.parked"
     /// Jobs of types for which there is no queue.
     public static let unroutableExchange = "gaia.unroutable"
     public static let unroutableQueue = "gaia.unroutable"
@@ -49,7 +48,10 @@ public enum FleetBroker {
     /// The queue of a subsystem's urgent jobs. It is a separate queue because quorum queues have no priorities before RabbitMQ 4.
     public static func urgentQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem).high" }
 
-    /// The subsystem that a queue belongs to.
+    /// The queue of a subsystem's parked jobs. The broker stops returning them while a job queue is full, so each subsystem has its own.
+    public static func parkedQueue(_ subsystem: String) -> String { "gaia.parked.\(subsystem)" }
+
+    /// The subsystem that a job queue belongs to.
     public static func subsystem(ofQueue queue: String) -> String {
         let name = queue.hasPrefix("gaia.jobs.") ? queue.dropFirst("gaia.jobs.".count) : queue[...]
         return String(name.hasSuffix(".high") ? name.dropLast(".high".count) : name)

@@ -17,6 +17,15 @@ extension JobResult {
         AMQPMessage(exchange: "", routingKey: queue, properties: properties(correlationID), body: document)
     }
 
+    /// The events of a job that ended without an attempt that could report it. Their ids and their time come from the result, so
+    /// they are the same if they are published again.
+    package func events(of job: Job) -> [AMQPMessage] {
+        guard let kind = JobEvent.Kind(ending: state) else { return [] }
+        let event = JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }).message(of: self)
+        guard let subject = job.subject, state != .cancelled else { return [event] }
+        return [event, UsabilityEvent(.failed, job: job, subject: subject, attempt: attempt).message(of: self)]
+    }
+
     private func properties(_ correlationID: String?) -> AMQPProperties {
         var properties = AMQPProperties()
         properties.contentType = cloudEvent
@@ -55,9 +64,7 @@ extension Rejection {
     /// An event that reports the rejection, and a copy for the message's `reply_to`, if it has one.
     public func notices(_ delivery: AMQPDelivery, worker: String) -> [AMQPMessage] {
         let key = delivery.properties.messageID ?? ""
-        let body = CloudEvent.document(
-            id: "\(delivery.queue)/\(key)/\(reason.rawValue)", source: worker, type: "job.rejected", subject: key
-        ) { json in
+        let body = CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
             json.member("job", delivery.properties.type ?? delivery.routingKey)
             json.member("key", key)
             json.member("outcome", "rejected")
@@ -120,12 +127,12 @@ public struct JobEvent: Sendable {
         self.delay = delay
     }
 
-    /// - Parameter token: the fencing token of the claim. It is part of the event's id, so a duplicate of the event has the same
-    ///   id.
-    public func message(token: Int64) -> AMQPMessage {
+    /// - Parameter result: the stored result that the event comes from, if it does. Without one, each call makes a new event.
+    public func message(of result: JobResult? = nil) -> AMQPMessage {
+        let type = "job.\(kind.rawValue)"
         let body = CloudEvent.document(
-            id: "\(job.identity)/\(kind.rawValue)/\(token)", source: job.type.subsystem, type: "job.\(kind.rawValue)",
-            subject: job.key
+            id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: job.key,
+            time: result?.finishedAt
         ) { json in
             json.member("job", job.type.name)
             json.member("key", job.key)
@@ -134,7 +141,7 @@ public struct JobEvent: Sendable {
             if let subject = job.subject { json.member("for", subject) }
             if let content { json.member(content.name, json: content.json) }
         }
-        return .event("job.\(kind.rawValue)", body, correlationID: job.correlationID ?? job.key)
+        return .event(type, body, correlationID: job.correlationID ?? job.key)
     }
 }
 
@@ -145,7 +152,7 @@ extension Settlement {
     ///   - took: the job's age at the end of the attempt.
     ///   - slow: a job with a subject that took longer causes the event `usability.slow`.
     package func events(
-        _ job: Job, attempt: Int, token: Int64, worker: String, took: Duration, slow: Duration
+        _ job: Job, attempt: Int, worker: String, took: Duration, slow: Duration
     ) -> [AMQPMessage] {
         let (kind, delay): (JobEvent.Kind?, Duration?) =
             switch self {
@@ -157,13 +164,13 @@ extension Settlement {
         if let kind {
             let error = failure?.document(attempt: attempt, worker: worker)
             events.append(
-                JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }, delay: delay).message(
-                    token: token))
+                JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }, delay: delay).message()
+            )
         }
         guard let subject = job.subject else { return events }
         return events
             + UsabilityEvent.Kind.kinds(of: self, slow: took > slow).map {
-                UsabilityEvent($0, job: job, subject: subject, attempt: attempt, took: took).message(token: token)
+                UsabilityEvent($0, job: job, subject: subject, attempt: attempt, took: took).message()
             }
     }
 }

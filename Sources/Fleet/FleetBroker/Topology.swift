@@ -15,26 +15,28 @@ extension FleetBroker {
             AMQPExchange(name: enqueueExchange, kind: "fanout"),
             AMQPExchange(name: deadExchange, kind: "fanout"),
             AMQPExchange(name: unroutableExchange, kind: "fanout"),
-            AMQPExchange(name: parkedExchange, kind: "fanout"),
+            AMQPExchange(name: parkedExchange, kind: "topic"),
         ]
         topology.queues = [
             AMQPQueue(name: deadQueue, arguments: quorumWithHighLimit),
             AMQPQueue(name: unroutableQueue, arguments: quorumWithHighLimit),
             AMQPQueue(name: enqueueQueue, arguments: quorumWithDeadLetters),
-            AMQPQueue(name: parkedQueue, arguments: returningToJobs),
         ]
         topology.bindings = [
             AMQPBinding(queue: enqueueQueue, exchange: enqueueExchange, routingKey: ""),
             AMQPBinding(queue: deadQueue, exchange: deadExchange, routingKey: ""),
             AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
-            AMQPBinding(queue: parkedQueue, exchange: parkedExchange, routingKey: ""),
         ]
         for subsystem in Set(subsystems).sorted() {
             for (queue, prefix) in [(jobsQueue(subsystem), ""), (urgentQueue(subsystem), urgentPrefix)] {
                 topology.queues.append(AMQPQueue(name: queue, arguments: quorumWithDeadLetters))
-                topology.bindings.append(
-                    AMQPBinding(queue: queue, exchange: jobsExchange, routingKey: "\(prefix)\(subsystem).#"))
+                let types = "\(prefix)\(subsystem).#"
+                topology.bindings += [
+                    AMQPBinding(queue: queue, exchange: jobsExchange, routingKey: types),
+                    AMQPBinding(queue: parkedQueue(subsystem), exchange: parkedExchange, routingKey: types),
+                ]
             }
+            topology.queues.append(AMQPQueue(name: parkedQueue(subsystem), arguments: returningToJobs))
         }
         if live {
             topology.queues.append(AMQPQueue(name: liveStream, arguments: stream))

@@ -43,12 +43,12 @@ public struct UsabilityEvent: Sendable {
         self.took = took
     }
 
-    /// - Parameter token: the fencing token of the claim. It is part of the event's id, so a duplicate of the event has the same
-    ///   id.
-    public func message(token: Int64) -> AMQPMessage {
+    /// - Parameter result: the stored result that the event comes from, if it does. Without one, each call makes a new event.
+    public func message(of result: JobResult? = nil) -> AMQPMessage {
         let type = "usability.\(kind.rawValue)"
         let body = CloudEvent.document(
-            id: "\(job.identity)/\(type)/\(token)", source: job.type.subsystem, type: type, subject: subject
+            id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: subject,
+            time: result?.finishedAt
         ) { json in
             json.member("for", subject)
             json.member("job", job.type.name)

@@ -117,6 +117,7 @@ public final class Dispatcher: Service {
         let unroutable = UnroutableService(
             store: store, publisher: publisher, configuration: configuration, logger: logger)
         let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
+        let resultsDue = AsyncSignal()
         let record = self.leadership
         let leadership = Leadership(
             store: store, database: configuration.database, name: configuration.name, logger: logger,
@@ -140,6 +141,8 @@ public final class Dispatcher: Service {
                 ReplayDuty(store: store),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
+                ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
+                CancelDuty(store: store),
                 UsabilityDuty(store: store),
                 MemoryDuty(store: store),
                 RegistryDuty(store: store, doubtfulTime: configuration.doubtfulTime, logger: logger),
@@ -163,8 +166,8 @@ public final class Dispatcher: Service {
                 for await notification in self.notifications.notifications {
                     switch notification {
                     case .message(FleetStore.outboxChannel, _): eventsDue.notify()
-                    case .message: jobsDue.notify()
-                    case .reconnected, .lagged: for signal in [jobsDue, eventsDue] { signal.notify() }
+                    case .message: for signal in [jobsDue, resultsDue] { signal.notify() }
+                    case .reconnected, .lagged: for signal in [jobsDue, eventsDue, resultsDue] { signal.notify() }
                     }
                 }
             }

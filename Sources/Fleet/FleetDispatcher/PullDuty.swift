@@ -59,7 +59,7 @@ final class PullDuty: Duty {
                 logger.notice(
                     "\(settlement.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
                 events += settlement.events(
-                    attempt.job, attempt: attempt.ownership.attempt, token: claim.id.token, worker: attempt.worker,
+                    attempt.job, attempt: attempt.ownership.attempt, worker: attempt.worker,
                     took: attempt.ownership.age, slow: .zero)
             } catch  where DatabaseFault.isData(error) || DatabaseFault.isLock(error) {
                 // The other claims must not wait for this one. The next round tries it again.

@@ -138,7 +138,7 @@ final class WaitRegistry: Sendable {
 
     // MARK: Reading
 
-    /// The message id of a result is `SUBSYSTEM/KEY/STATE`. Only the key can contain a slash.
+    /// The message id of a result is ``JobResult/id``. Only the key can contain a slash.
     private static func meaning(of delivery: AMQPDelivery) -> (JobIdentity, Wake)? {
         if delivery.properties.type == "gaia.job.rejected" { return refusal(in: delivery.body) }
         guard let id = delivery.properties.messageID, let last = id.utf8.lastIndex(of: UInt8(ascii: "/")),

@@ -91,8 +91,15 @@ public struct JobResult: Sendable, Equatable {
         self.error = error
     }
 
-    /// `SUBSYSTEM/KEY/STATE`.
-    public var id: String { "\(identity.subsystem)/\(identity.key)/\(state.rawValue)" }
+    /// `SUBSYSTEM/KEY/STATE`. A job can become `discarded` or `indeterminate` more than once, because an operator can run it again.
+    /// So these two states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312`.
+    public var id: String {
+        let job = "\(identity.subsystem)/\(identity.key)/"
+        guard state == .discarded || state == .indeterminate else { return job + state.rawValue }
+        let end = "\(state.rawValue)-\(finishedAt.filter(\.isNumber))"
+        // An AMQP message id has at most 255 bytes. With the longest subsystem and key, 13 digits are left.
+        return job + end.suffix(max(0, 255 - job.utf8.count))
+    }
 
     /// The message body: a CloudEvents 1.0 document in structured JSON.
     public var document: [UInt8] {

@@ -145,12 +145,12 @@ public struct JobProgress: Sendable, Equatable {
     /// A text for people.
     public let note: String?
 
-    /// The longest note, in characters.
+    /// The longest note, in Unicode code points.
     public static let noteCharactersMax = 200
 
     public init(_ fraction: Double, _ note: String?) {
         self.fraction = fraction.isNaN ? 0 : max(0, min(fraction, 1))
-        self.note = note.map { String($0.prefix(Self.noteCharactersMax)).replacing("\0", with: "\u{FFFD}") }
+        self.note = note?.repaired(lengthMax: Self.noteCharactersMax)
     }
 
     /// The JSON that is stored and published: `{"fraction": 0.5, "note": "…"}`.
@@ -357,7 +357,13 @@ package enum PayloadCoding {
                 try decoder.decode(Value.self, from: Data(payload))
             }
         } catch let error as DecodingError {
-            throw InvalidParameters(explain(error))
+            let halves = UnpairedSurrogates(in: payload)
+            guard let half = halves.first else { throw InvalidParameters(explain(error)) }
+            // The decoder does not name this cause, and a RawJSON can hold such text. So they are the cause only if all else is valid.
+            _ = try decode(Value.self, from: halves.repaired)
+            throw InvalidParameters(
+                "a string has half of a surrogate pair, such as \(half); it was probably cut in the middle of an emoji, "
+                    + "so cut it between two characters")
         } catch let error as InvalidParameters {
             throw error
         } catch {

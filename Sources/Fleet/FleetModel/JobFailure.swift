@@ -34,14 +34,16 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     /// What happened, for people. It is stored and published, so it must not contain secrets.
     public let message: String
 
-    /// The longest message, in characters. Longer ones are cut.
+    /// The longest message, in Unicode code points. Longer ones are cut.
     public static let messageCharactersMax = 2_000
+    /// The longest code, in the same way.
+    public static let codeCharactersMax = 200
 
+    /// Code and message are cut if they are too long, and NUL becomes U+FFFD. An empty code becomes `error`.
     public init(_ kind: Kind, code: String, message: String) {
         self.kind = kind
-        self.code = code
-        // PostgreSQL cannot store NUL, and the message may quote foreign text.
-        self.message = String(message.prefix(Self.messageCharactersMax)).replacing("\0", with: "\u{FFFD}")
+        self.code = code.isEmpty ? "error" : code.repaired(lengthMax: Self.codeCharactersMax)
+        self.message = message.repaired(lengthMax: Self.messageCharactersMax)
     }
 
     public var description: String { "\(code): \(message)" }

@@ -40,16 +40,11 @@ extension FleetStore {
             }
             let tasks = try requests.map { $0.job.type == SessionTask.type ? try SessionTask.row(of: $0.payload) : nil }
             let others = try await pool.execute(SQL.offer, Self.columns(jobs) + [.textArray(tasks)])
-                .map { (index: try $0.get(0, as: Int.self) - 1, verdict: try $0.get(1, as: String.self)) }
-                .filter { $0.verdict != "offered" }
+                .filter { try $0.get(1, as: String.self) != "offered" }.map { try $0.get(0, as: Int.self) - 1 }
             var answers = [ClaimAnswer](repeating: .parked, count: requests.count)
-            for (other, answer) in zip(
-                others, try await classifyByPayloadText(others.map { requests[$0.index] }, by: owner))
+            for (index, answer) in zip(others, try await classifyByPayloadText(others.map { requests[$0] }, by: owner))
             {
-                answers[other.index] = answer
-                if other.verdict == "ended", case .finished(let result) = answer {
-                    answers[other.index] = .ended(result)
-                }
+                answers[index] = answer
             }
             return answers
         }

@@ -18,11 +18,12 @@ extension FleetStore {
         try await pool.execute(SQL.outboxRead, [.int64(term), .limit(limit)]).map { row in
             let (id, type): (Int64, String) = try (row.get("id"), row.get("type"))
             let data = try RawJSON(row.get("data", as: String.self)).members ?? []
+            let time = try row.get("at", as: PostgresTimestamp.self).iso8601
             return try OutboxEvent(
                 id: id, topic: row.get("topic"), type: type,
                 document: CloudEvent.document(
-                    id: "\(id)", source: "outbox", type: type, subject: row.get("subject"),
-                    time: row.get("at", as: PostgresTimestamp.self).iso8601
+                    // The number alone is issued again after a restore.
+                    id: "\(id)/\(time)", source: "outbox", type: type, subject: row.get("subject"), time: time
                 ) { json in for (name, value) in data { json.member(named: name, json: value.text) } })
         }
     }

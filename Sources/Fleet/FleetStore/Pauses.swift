@@ -9,15 +9,28 @@ public struct Pauses: Sendable, Equatable {
     /// A scope as people read it.
     public static func text(_ scope: String) -> String { scope == fleet ? "the fleet" : scope }
 
+    /// How long after a cancellation the queues of a paused subsystem are searched.
+    package static let searchTime: Duration = .seconds(600)
+
     private let scopes: Set<String>
+    private let searched: Set<String>
 
-    public init(_ scopes: some Sequence<String> = []) { self.scopes = Set(scopes) }
+    /// - Parameter searched: paused subsystems in which a job was just cancelled.
+    public init(_ scopes: some Sequence<String> = [], searched: Set<String> = []) {
+        (self.scopes, self.searched) = (Set(scopes), searched)
+    }
 
-    /// Whether workers must not consume the subsystem's queues.
+    /// Whether the subsystem or the fleet is paused.
     public func isPaused(subsystem: String) -> Bool { scopes.contains(Self.fleet) || scopes.contains(subsystem) }
 
-    /// Whether jobs of this type are held. They still arrive, because other types use the same queue.
-    public func isPaused(type: JobType) -> Bool { scopes.contains(type.name) }
+    /// Whether jobs of this type must not start. Those that arrive are held.
+    public func isPaused(type: JobType) -> Bool { scopes.contains(type.name) || isPaused(subsystem: type.subsystem) }
+
+    /// Whether workers must not consume the subsystem's queues. After a cancellation they do consume them, and hold the jobs: the
+    /// cancelled job may be in a queue, and only its message says who waits for its result.
+    public func stopsQueues(of subsystem: String) -> Bool {
+        isPaused(subsystem: subsystem) && !searched.contains(subsystem)
+    }
 }
 
 /// A pause, for `gaia pause`.
@@ -52,6 +65,24 @@ extension FleetStore {
         }
     }
 
+    /// What a worker of these subsystems must follow.
+    public func pauses(of subsystems: [String]) async throws -> Pauses {
+        let scopes = try await pauses().map(\.scope)
+        guard subsystems.contains(where: Pauses(scopes).isPaused(subsystem:)) else { return Pauses(scopes) }
+        let rows = try await pool.execute(
+            SQL.pauseSearched, [.textArray(subsystems), .int64(Pauses.searchTime.milliseconds)])
+        return Pauses(scopes, searched: Set(try rows.map { try $0.get(0, as: String.self) }))
+    }
+
+    /// Ends paused jobs that wait although they were cancelled.
+    ///
+    /// - Returns: how many.
+    public func cancelWaiting(term: Int64, atMost limit: Int) async throws -> Int {
+        try await pool.execute(
+            SQL.cancelWaiting, [.int64(term), .int64(Pauses.searchTime.milliseconds), .int64(Int64(limit))]
+        ).count
+    }
+
     /// Stores delivered jobs whose type is paused, so that their deliveries can be acknowledged.
     ///
     /// - Parameter requests: each job once.
@@ -59,7 +90,12 @@ extension FleetStore {
     public func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
         if requests.isEmpty { return [] }
         func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
-            let rows = try await pool.execute(SQL.hold, Self.columns(requests))
+            let jobs = requests.map(\.job)
+            let replies: [PostgresValue] = [
+                .textArray(jobs.map(\.type.subsystem)), .textArray(jobs.map(\.key)), .textArray(jobs.map(\.replyTo)),
+                .textArray(jobs.map(\.correlationID)),
+            ]
+            let rows = try await pool.pipeline([(SQL.hold, Self.columns(requests)), (SQL.holdFinish, replies)])[0]
             return Set(try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) })
         }
         let held = try await hold(requests)

@@ -9,7 +9,7 @@ import Synchronization
 /// that only the other release can run. It does not claim them, so they use no attempt.
 ///
 /// ```
-///  gaia.jobs.NAME ──▶ worker ──▶ another release may run it ──▶ gaia.parked ── 1 to 10 s ──▶ gaia.jobs.NAME
+///  gaia.jobs.NAME ──▶ worker ──▶ another release may run it ──▶ gaia.parked.NAME ── 1 to 10 s ──▶ gaia.jobs.NAME
 ///                            └─▶ none can, or worker.park_s is over ──▶ refused
 /// ```
 ///

@@ -29,7 +29,7 @@ extension Publication {
             var publication = Publication()
             publication.acknowledge = finished.arrival.tag
             let job = finished.arrival.job
-            if finished.isNew { publication.addEvents(forUnrun: finished.result, job) }
+            if finished.isNew { publication.bestEffort = finished.result.events(of: job) }
             publication.answer(
                 with: finished.result, replyTo: job.replyTo, correlationID: job.correlationID,
                 waiters: waiters.removeValue(forKey: finished.result.identity) ?? [])
@@ -63,7 +63,7 @@ extension Publication {
         let (job, ownership) = (settled.run.arrival.job, settled.run.ownership)
         let settlement = settled.settlement
         bestEffort = settlement.events(
-            job, attempt: ownership.attempt, token: ownership.token, worker: worker,
+            job, attempt: ownership.attempt, worker: worker,
             took: ownership.age + (settled.ended - settled.run.startedAt), slow: slow)
         guard settlement.state.isFinal else { return }
         var output: String?
@@ -73,18 +73,6 @@ extension Publication {
             finishedAt: finishedAt ?? "", output: output,
             error: settlement.failure?.document(attempt: ownership.attempt, worker: worker))
         answer(with: result, replyTo: job.replyTo, correlationID: job.correlationID, waiters: waiters)
-    }
-
-    /// Adds the events of a job that ended without being run.
-    package mutating func addEvents(forUnrun result: JobResult, _ job: Job) {
-        guard let kind = JobEvent.Kind(ending: result.state) else { return }
-        bestEffort.append(
-            JobEvent(kind, job: job, attempt: result.attempt, content: result.error.map { ("error", $0) })
-                .message(token: 0))
-        if let subject = job.subject, result.state != .cancelled {
-            bestEffort.append(
-                UsabilityEvent(.failed, job: job, subject: subject, attempt: result.attempt).message(token: 0))
-        }
     }
 
     /// Adds the trace context to every message.

@@ -18,7 +18,7 @@ extension Worker {
             .job(job.identity, attempt: ownership.attempt, traceparent: job.traceparent)
         }
         let events = settlement.events(
-            job, attempt: ownership.attempt, token: ownership.token, worker: attempt.worker, took: ownership.age,
+            job, attempt: ownership.attempt, worker: attempt.worker, took: ownership.age,
             slow: configuration.slow)
         if !events.isEmpty, hasRoomForEvents { feed(.events(events)) }
     }
@@ -27,7 +27,7 @@ extension Worker {
     package func announce(_ attempt: PulledAttempt, progress: String) {
         let event = JobEvent(
             .progress, job: attempt.job, attempt: attempt.ownership.attempt, content: ("progress", progress))
-        if hasRoomForEvents { feed(.events([event.message(token: attempt.ownership.token)])) }
+        if hasRoomForEvents { feed(.events([event.message()])) }
     }
 
     private var hasRoomForEvents: Bool { state.withLock { $0.core?.publishing.total ?? 0 } < Self.backlogMax }

@@ -27,12 +27,10 @@ extension Worker {
         switch request {
         case .claim(let batch, let owner) where configuration.mode == .intake:
             let answers = try await store.offer(batch.map(\.claim), by: owner)
-            // Here every job is parked first and comes back finished, so these answers are no repeats.
             for (arrival, answer) in zip(batch, answers) {
-                switch answer {
-                case .parked, .finished: break
-                default: note([answer], [arrival])
-                }
+                // Here every new job counts as parked, so that answer is no repeat.
+                if case .parked = answer { continue }
+                note([answer], [arrival])
             }
             return .claims(batch, answers, owner, isRepeat: false)
         case .claim(let batch, let owner):
@@ -139,9 +137,8 @@ extension Worker {
                 logger.notice(
                     "discarded: \(message.identity) cannot be run: \(rejection)",
                     metadata: .job(message.identity, traceparent: delivery.traceparent))
-                publication.addEvents(
-                    forUnrun: result,
-                    Job(
+                publication.bestEffort = result.events(
+                    of: Job(
                         type: try JobType(validating: message.type), key: message.identity.key, payload: [],
                         correlationID: message.correlationID, subject: delivery.subject))
             }

@@ -48,9 +48,9 @@ extension Worker {
         }
     }
 
-    /// An intake is never paused, because it also publishes results. The ledger keeps paused jobs from pull workers.
+    /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from pull workers.
     func currentPauses() async throws -> Pauses {
-        configuration.mode == .intake ? Pauses() : Pauses(try await store.pauses().map(\.scope))
+        configuration.mode == .intake ? Pauses() : try await store.pauses(of: Array(subsystems))
     }
 
     private func readPauses() async throws {
@@ -143,7 +143,7 @@ extension Worker {
                 JobEvent(
                     .progress, job: run.arrival.job, attempt: run.ownership.attempt,
                     content: ("progress", progress.document)
-                ).message(token: run.ownership.token)
+                ).message()
             }
             feed(.events(events))
         }

@@ -430,7 +430,7 @@ public struct ChaosRun: Sendable {
     private func leftInQueues(_ observer: Observer) async throws -> Int {
         var left = 0
         let queues = Observer.subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
-        for queue in queues + [FleetBroker.parkedQueue] {
+        for queue in queues + Observer.subsystems.map(FleetBroker.parkedQueue) {
             left += try await observer.waiting(in: queue) ?? 0
         }
         return left

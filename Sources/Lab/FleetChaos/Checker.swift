@@ -315,7 +315,9 @@ struct Checker: Sendable {
         let missing = ended.keys.filter { evidence.results[$0] == nil }
         let several = evidence.results.filter { $0.value.count > 1 }.keys
         let wrong = ended.filter { key, row in
-            evidence.results[key].map { $0.keys.contains { !$0.hasSuffix("/\(row.state)") } } ?? false
+            evidence.results[key].map {
+                $0.keys.contains { $0.split(separator: "/").last?.prefix { $0 != "-" } != row.state[...] }
+            } ?? false
         }.keys
         return finding(missing) { "\($0) jobs ended without a result" }
             + finding(several) { "\($0) jobs have results with different ids" }

@@ -69,7 +69,7 @@ private struct JobFinder {
         let deadLetters = try await deadLetters()
         if records.isEmpty {
             if !deadLetters.isEmpty { return deadLetters }
-            let parked = try await parked()
+            let parked = try await parked(in: namedSubsystems())
             // An empty queue does not mean that a worker has the job, if it may be parked.
             return try await waitingUnclaimed(explainsEmptyQueue: parked.isEmpty) + parked
         }
@@ -78,7 +78,8 @@ private struct JobFinder {
             guard let diagnostics = try await session.store.diagnostics(of: record.identity) else { continue }
             explanations.append(try await explainer.explain(record, diagnostics))
         }
-        if records.contains(where: { $0.state == JobState.queued.rawValue }) { explanations += try await parked() }
+        explanations += try await parked(
+            in: records.filter { $0.state == JobState.queued.rawValue }.map(\.identity.subsystem))
         return explanations + deadLetters
     }
 
@@ -102,20 +103,28 @@ private struct JobFinder {
         }
     }
 
-    private func parked() async throws -> [JobExplanation] {
-        let count = try await session.broker.queueStatus(FleetBroker.parkedQueue)?.messages ?? 0
-        guard count > 0 else { return [] }
-        let sentence =
-            "It may be parked for a worker of another release: \(FleetBroker.parkedQueue) has \(Format.jobs(count)). "
-            + "To see which releases run what: gaia status"
-        return [JobExplanation(job: key, cause: "parked", sentence: sentence, timeline: [])]
+    private func parked(in subsystems: [String]) async throws -> [JobExplanation] {
+        var explanations: [JobExplanation] = []
+        for queue in subsystems.map(FleetBroker.parkedQueue) {
+            guard let count = try await session.broker.queueStatus(queue)?.messages, count > 0 else { continue }
+            let sentence =
+                "It may be parked for a worker of another release: \(queue) has \(Format.jobs(count)). "
+                + "To see which releases run what: gaia status"
+            explanations.append(JobExplanation(job: key, cause: "parked", sentence: sentence, timeline: []))
+        }
+        return explanations
+    }
+
+    /// The subsystem that the user named, or else all.
+    private func namedSubsystems() async throws -> [String] {
+        if let named = subsystem ?? JobIdentity(key)?.subsystem { return [named] }
+        return try await session.store.knownTypes().subsystems.union(BuiltInSubsystems.subsystems).sorted()
     }
 
     private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {
         let named = subsystem ?? JobIdentity(key)?.subsystem
         var explanations: [JobExplanation] = []
-        let known = try await session.store.knownTypes().subsystems.union(BuiltInSubsystems.subsystems).sorted()
-        for subsystem in named.map({ [$0] }) ?? known {
+        for subsystem in try await namedSubsystems() {
             for isUrgent in [true, false] {
                 let waiting =
                     try await session.broker.queueStatus(JobExplainer.queueName(subsystem, isUrgent))?.messages ?? 0

@@ -147,7 +147,7 @@ struct TopologyCommand: AsyncParsableCommand {
             case .job(let key): throw refused("it has a scheduled job; cancel it: gaia job cancel \(name)/\(key)")
             case nil: break
             }
-            let queues = [FleetBroker.jobsQueue(name), FleetBroker.urgentQueue(name)]
+            let queues = [FleetBroker.jobsQueue(name), FleetBroker.urgentQueue(name), FleetBroker.parkedQueue(name)]
             try await AMQPSession.withConnection(amqp) { session in
                 for queue in queues {
                     guard let jobs = try await session.queueStatus(queue)?.messages, jobs > 0 else { continue }

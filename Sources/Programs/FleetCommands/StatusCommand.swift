@@ -102,11 +102,14 @@ struct FleetStatus: Encodable {
             var queues: [Queue] = []
             let names =
                 subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] } + [
-                    FleetBroker.enqueueQueue, FleetBroker.parkedQueue, FleetBroker.deadQueue,
+                    FleetBroker.enqueueQueue, FleetBroker.deadQueue,
                     FleetBroker.unroutableQueue,
                 ]
-            for name in names {
+            let parked = subsystems.map(FleetBroker.parkedQueue)
+            for name in names + parked {
                 let status = try await session.queueStatus(name)
+                // These have jobs only during a deploy.
+                if parked.contains(name), status?.messages ?? 0 == 0 { continue }
                 queues.append(
                     Queue(
                         name: name, messages: status.map { Int($0.messages) },

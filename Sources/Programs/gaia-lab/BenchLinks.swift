@@ -58,7 +58,7 @@ struct ResultID {
         let parts = delivery.properties.messageID?.split(separator: "/") ?? []
         guard parts.count == 3 else { return nil }
         key = String(parts[1])
-        outcome = parts[2]
+        outcome = parts[2].prefix { $0 != "-" }
     }
 
     var hasSucceeded: Bool { outcome == "succeeded" }

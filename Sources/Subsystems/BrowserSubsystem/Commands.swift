@@ -85,6 +85,8 @@ struct RequestStopped: DevToolsEvent {
     static let method = "Fetch.requestPaused"
     var requestId: String
     var request: Request
+    /// The request whose response redirected to this one.
+    var redirectedRequestId: String?
 
     struct Request: Decodable, Sendable {
         var url: String

@@ -1,6 +1,7 @@
 import BrowserPool
 import DevTools
 import FleetModel
+import Synchronization
 
 /// Applies the job's options to a page, before it opens a URL.
 struct PageSetUp {
@@ -88,7 +89,7 @@ struct PageSetUp {
 }
 
 /// Adds headers to requests, but only for certain origins. A header can be a secret, and a page also loads images from third
-/// parties, or redirects to them.
+/// parties, or redirects to them. A request that was at another origin does not get them back, because that origin chose its URL.
 ///
 /// It uses a separate session with the tab, because the pool already intercepts requests in the tab's first session.
 final class HeaderInjector: Sendable {
@@ -109,25 +110,47 @@ final class HeaderInjector: Sendable {
     }
 
     private init(_ session: DevToolsSession, _ headers: [String: String], _ origins: Set<String>) {
+        let trusted = TrustedRequests(origins: origins)
         subscription = session.observe([RequestStopped.method]) { message in
             // Without its id, the request cannot be continued. It ends with the page.
             guard let stopped = try? message.decode(RequestStopped.self) else { return }
             session.post(
                 ContinueRequest(
-                    requestId: stopped.requestId, headers: Self.headers(of: stopped.request, headers, origins)))
+                    requestId: stopped.requestId,
+                    headers: Self.headers(of: stopped.request, headers, isTrusted: trusted.admit(stopped))))
         }
     }
 
     func end() { subscription.cancel() }
 
     static func headers(
-        of request: RequestStopped.Request, _ added: [String: String], _ origins: Set<String>
+        of request: RequestStopped.Request, _ added: [String: String], isTrusted: Bool
     ) -> [ContinueRequest.Header] {
         let names = Set(added.keys.map { $0.lowercased() })
         var headers = request.headers.filter { !names.contains($0.key.lowercased()) }
-        if let origin = PageURL.origin(request.url), origins.contains(origin) {
-            headers.merge(added) { _, mine in mine }
-        }
+        if isTrusted { headers.merge(added) { _, mine in mine } }
         return headers.map { ContinueRequest.Header(name: $0.key, value: $0.value) }.sorted { $0.name < $1.name }
+    }
+}
+
+/// The requests of a page that have only been at the job's own origins.
+final class TrustedRequests: Sendable {
+    /// Beyond this number all are forgotten. A redirect of a forgotten request gets no headers.
+    private static let countMax = 100_000
+
+    private let origins: Set<String>
+    private let ids = Mutex<Set<String>>([])
+
+    init(origins: Set<String>) { self.origins = origins }
+
+    /// Whether the request gets the job's headers. Call it once for each request and each redirect.
+    func admit(_ stopped: RequestStopped) -> Bool {
+        ids.withLock { ids in
+            if let previous = stopped.redirectedRequestId, ids.remove(previous) == nil { return false }
+            guard let origin = PageURL.origin(stopped.request.url), origins.contains(origin) else { return false }
+            if ids.count == Self.countMax { ids = [] }
+            ids.insert(stopped.requestId)
+            return true
+        }
     }
 }

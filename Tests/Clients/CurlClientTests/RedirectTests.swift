@@ -45,7 +45,8 @@ extension ServerTests {
             try await TestServer.with { server async throws in
                 try await withClient { client async throws in
                     let headers = [
-                        (name: "Content-Type", value: "text/plain"), ("Authorization", "Bearer t"), ("X-Kept", "yes"),
+                        (name: "Content-Type", value: "text/plain"), ("Authorization", "Bearer t"),
+                        ("Accept-Language", "fr"),
                     ]
                     let body: [UInt8]? = method == "GET" || method == "DELETE" ? nil : Array("hello".utf8)
                     let request = CurlRequest(
@@ -53,7 +54,7 @@ extension ServerTests {
                         body: body, followRedirects: 1)
                     let echo = try Echo(try await client.perform(request))
                     #expect(echo.method == expected)
-                    #expect(echo.values("X-Kept") == ["yes"])
+                    #expect(echo.values("Accept-Language") == ["fr"])
                     // The origin is the same, so credentials are sent along.
                     #expect(echo.values("Authorization") == ["Bearer t"])
                     #expect(echo.body == (expected == method && body != nil ? "hello" : ""))
@@ -62,23 +63,27 @@ extension ServerTests {
             }
         }
 
-        @Test("A redirect to another origin does not get the credentials")
-        func credentials() async throws {
+        @Test(
+            "A redirect to another origin gets only harmless headers, and the others do not come back",
+            arguments: [false, true])
+        func credentials(_ comesBack: Bool) async throws {
             try await TestServer.with { first in
                 try await TestServer.with { second in
                     try await withClient { client async throws in
-                        let names = ["Authorization", "Cookie", "Proxy-Authorization", "X-Api-Key"]
+                        let names = [
+                            "Authorization", "Cookie", "Proxy-Authorization", "X-Api-Key", "X-Secret", "Referer",
+                        ]
                         let headers =
                             names.map { (name: $0, value: "secret") } + [
                                 (name: "Host", value: "first.example"), ("X-Kept", "yes"),
                             ]
-                        let there = second.url("/echo")
+                        let there = second.url(comesBack ? "/redirect?to=\(first.url("/echo"))" : "/echo")
                         let echo = try Echo(
                             try await client.perform(
                                 CurlRequest(
-                                    url: first.url("/redirect?to=\(there)"), headers: headers, followRedirects: 1)))
+                                    url: first.url("/redirect?to=\(there)"), headers: headers, followRedirects: 2)))
                         for name in names { #expect(echo.values(name).isEmpty) }
-                        #expect(echo.values("Host") == ["127.0.0.1:\(second.port)"])
+                        #expect(echo.values("Host") == ["127.0.0.1:\(comesBack ? first.port : second.port)"])
                         #expect(echo.values("X-Kept") == ["yes"])
                     }
                 }

@@ -294,10 +294,10 @@ struct AnswerTests {
             kind, job: full, attempt: 2, content: ("error", #"{"code":"x"}"#),
             delay: kind == .retrying ? .seconds(3) : nil
         )
-        .message(token: 9)
+        .message()
         #expect((message.exchange, message.routingKey) == ("gaia.events", "job.\(kind.rawValue)"))
         let event = try JSONDecoder().decode(Event.self, from: Data(message.body))
-        #expect((event.id, event.type) == ("api/k-ä/\(kind.rawValue)/9", "gaia.job.\(kind.rawValue)"))
+        #expect(UUID(uuidString: event.id) != nil && event.type == "gaia.job.\(kind.rawValue)")
         #expect((event.data.job, event.data.key, event.data.attempt) == ("api.request.v1", "k-ä", 2))
         #expect(event.data.retryInMilliseconds == (kind == .retrying ? 3_000 : nil))
         #expect(event.data.for == "class 4b")
@@ -338,7 +338,7 @@ struct TopologyTests {
             topology.queues.map(\.name).sorted()
                 == [
                     "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.api.high", "gaia.jobs.gaia",
-                    "gaia.jobs.gaia.high", "gaia.parked", "gaia.unroutable",
+                    "gaia.jobs.gaia.high", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
                 ])
         #expect(topology.exchanges.allSatisfy { $0.durable && !$0.autoDelete })
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })
@@ -353,7 +353,7 @@ struct TopologyTests {
         #expect(
             topology.bindings.contains(
                 AMQPBinding(queue: "gaia.jobs.api.high", exchange: "gaia.jobs", routingKey: "urgent.api.#")))
-        #expect(topology.bindings.count == 8)
+        #expect(topology.bindings.count == 11)
     }
 
     @Test("Unroutable jobs are kept, and dead letters arrive with any routing key")
@@ -368,7 +368,7 @@ struct TopologyTests {
 
     @Test("Parked jobs return without loss, after a pause that grows from 1 to 10 s")
     func parked() throws {
-        let arguments = try queue("gaia.parked").arguments
+        let arguments = try queue("gaia.parked.api").arguments
         #expect(arguments["x-dead-letter-exchange"] == .string("gaia.jobs"))
         #expect(arguments["x-dead-letter-strategy"] == .string("at-least-once"))
         let now: Int64 = 1_000_000

@@ -130,7 +130,7 @@ struct JobResultTests {
         #expect(document.data.output == nil)
     }
 
-    @Test("The id depends only on the job and the outcome")
+    @Test("The id of a success depends only on the job")
     func stableID() {
         var seen: Set<String> = []
         for state in JobState.allCases where state.isFinal { #expect(seen.insert(result(state).id).inserted) }

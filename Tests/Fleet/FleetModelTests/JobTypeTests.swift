@@ -52,7 +52,8 @@ struct JobTypeTests {
             subsystem: String(repeating: "s", count: 40), key: String(repeating: "k", count: JobIdentity.keyBytesMax))
         for state in JobState.allCases where state.isFinal {
             let result = JobResult(
-                identity: identity, type: "a.b.v1", state: state, attempt: 1, finishedAt: "", output: nil, error: nil)
+                identity: identity, type: "a.b.v1", state: state, attempt: 1, finishedAt: "2026-01-02T03:04:05.678Z",
+                output: nil, error: nil)
             #expect(result.id.utf8.count <= 255)
         }
     }

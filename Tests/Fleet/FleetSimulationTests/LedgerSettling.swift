@@ -126,7 +126,9 @@ extension LedgerModel {
     func due() -> [ModelDue] {
         var due: [ModelDue] = []
         for key in scheduledJobs.indices {
-            guard let row = scheduledJobs[key], row.dueAt <= now, let job = jobs[key] else { continue }
+            guard let row = scheduledJobs[key], row.dueAt <= now, row.reason != .answer, let job = jobs[key] else {
+                continue
+            }
             due.append(
                 ModelDue(
                     key: key, dueAt: row.dueAt, reason: row.reason, content: job.content, replyTo: job.replyTo,
@@ -144,7 +146,6 @@ extension LedgerModel {
             if !delivery.isSealed {
                 guard leads(term), let row = jobs[delivery.key], !row.isSealed else { continue }
                 jobs[delivery.key]?.isSealed = true
-                if mutants.contains(.sealForgetsEnd) { jobs[delivery.key]?.hasEnd = false }
                 delivery.isSealed = true
             }
             sealed.append(delivery)
@@ -153,7 +154,9 @@ extension LedgerModel {
     }
 
     /// next-due.sql
-    func nextDue() -> Int64? { scheduledJobs.compactMap { $0?.dueAt }.min().map { $0 - now } }
+    func nextDue() -> Int64? {
+        scheduledJobs.compactMap { $0?.reason == .answer ? nil : $0?.dueAt }.min().map { $0 - now }
+    }
 
     /// staged.sql
     ///
@@ -181,6 +184,30 @@ extension LedgerModel {
         row.dueAt == delivery.dueAt || mutants.contains(.deleteIgnoresTime)
     }
 
+    // MARK: Results that the leader publishes
+
+    /// results-due.sql
+    func dueResults(term: Int64) -> [ModelResult] {
+        scheduledJobs.indices.compactMap { key in
+            guard leads(term), let row = scheduledJobs[key], row.reason == .answer, row.dueAt <= now,
+                let job = jobs[key]
+            else { return nil }
+            let replies = waiters[key].union([job.replyTo].compactMap(\.self))
+            return ModelResult(key: key, dueAt: row.dueAt, state: job.state, replies: replies.sorted())
+        }
+    }
+
+    /// results-published.sql
+    mutating func published(_ results: [ModelResult], term: Int64) {
+        for result in results where leads(term) {
+            guard let row = scheduledJobs[result.key], row.reason == .answer, row.dueAt == result.dueAt else {
+                continue
+            }
+            scheduledJobs[result.key] = nil
+            waiters[result.key] = []
+        }
+    }
+
     // MARK: Cancelling
 
     /// gaia.cancel
@@ -197,4 +224,12 @@ extension LedgerModel {
         if !mutants.contains(.cancelForgetsResult) { scheduledJobs[key] = ScheduledJobRow(dueAt: now, reason: .answer) }
         return .cancelled
     }
+}
+
+/// A row of results-due.sql.
+struct ModelResult: Sendable {
+    let key: Int
+    let dueAt: Int64
+    let state: JobState
+    let replies: [Int]
 }

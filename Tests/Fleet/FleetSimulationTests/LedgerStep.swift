@@ -27,6 +27,8 @@ enum LedgerStep: Sendable {
     case due(term: Int64)
     /// Marks the jobs of the last `due` step as published.
     case staged(term: Int64)
+    /// Reads the due results, and marks them as published.
+    case results(term: Int64)
     case cancel(Int)
     case cancelledJobs(WorkerEpoch)
     case enterLock(Int, request: Int64, wait: Int64, WorkerEpoch)
@@ -82,7 +84,7 @@ extension LedgerStep {
         case 41: return .refuse(key, content(&random), replyTo: replyTo(&random))
         case 30, 42: return .due(term: term)
         case 31, 32: return .staged(term: term)
-        case 33: return draw(0..<3) == 0 ? .cancel(key) : .cancelledJobs(owner)
+        case 33: return draw(0..<3) == 0 ? .cancel(key) : random.pick([.cancelledJobs(owner), .results(term: term)])
         case 34, 35:
             return .enterLock(name, request: request, wait: random.pick([0, span()]), owner)
         case 36: return .lookAtLock(name, request: request, owner)
@@ -180,6 +182,10 @@ extension LedgerModel {
             due = normalise(self.due(), term: term)
             return due.map { "\($0.key) \($0.reason)" }.sorted().joined(separator: ", ")
         case .staged(let term): return "\(staged(due, term: term))"
+        case .results(let term):
+            let results = dueResults(term: term)
+            published(results, term: term)
+            return results.map { "\($0.key) \($0.state) \($0.replies)" }.sorted().joined(separator: ", ")
         case .cancel(let key): return cancel(key).rawValue
         case .cancelledJobs(let owner): return "\(cancelledJobs(owner))"
         case .enterLock(let name, let request, let wait, let owner):

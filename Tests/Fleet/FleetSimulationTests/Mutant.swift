@@ -58,8 +58,6 @@ enum Mutant: String, CaseIterable, Sendable {
     case downstreamKeyFromToken
     /// When a waiting job is cancelled, its result is not scheduled to be published.
     case cancelForgetsResult
-    /// Normalising the payload of a cancelled job deletes its time of completion.
-    case sealForgetsEnd
     /// A worker dead-letters a message that cannot be run, but does not discard its job in the ledger.
     case refusalForgotten
     // Park and stage

@@ -121,6 +121,13 @@ struct RealLedger: Sendable {
             due = try await store.normalise(try await store.due(atMost: 100), term: term)
             return due.map { "\(Self.number($0.job.key) ?? -1) \($0.reason)" }.sorted().joined(separator: ", ")
         case .staged(let term): return "\(try await store.staged(due, term: term))"
+        case .results(let term):
+            let results = try await store.dueResults(atMost: 100, term: term)
+            try await store.published(results.map { ($0, nil) }, term: term)
+            return results.map { due in
+                let replies = due.replies.compactMap { Int($0.queue) }.sorted()
+                return "\(Self.number(due.identity.key) ?? -1) \(due.result?.state ?? .queued) \(replies)"
+            }.sorted().joined(separator: ", ")
         case .cancel(let key): return try await store.cancel(Self.identity(key), reason: "cancelled").rawValue
         case .cancelledJobs(let owner):
             return "\(try await store.cancelledJobs(owner).compactMap { Self.number($0.identity.key) }.sorted())"

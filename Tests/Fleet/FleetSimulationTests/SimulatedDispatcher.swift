@@ -101,6 +101,7 @@ final class SimulatedDispatcher: Process {
                 keep(begun)
                 rescue(begun)
                 stage(begun)
+                results(begun)
             })
     }
 
@@ -181,6 +182,32 @@ final class SimulatedDispatcher: Process {
             then: ifStillCurrent { [self] count in
                 again(after: count == nil ? world.draw(50...100) : Timing.poll, rescue)
             })
+    }
+
+    // MARK: Results
+
+    private func results(_ term: Int64) {
+        world.database.ask(
+            self, .other, { $0.dueResults(term: term) },
+            then: ifStillCurrent { [self] due in
+                guard let due, !due.isEmpty else { return again(after: 1_000, results) }
+                let messages = due.flatMap { row -> [SimulatedMessage] in
+                    [.result(key: row.key, state: row.state, id: JobResult(row.key, row.state).id)]
+                        + row.replies.map { .reply(key: row.key, state: row.state, to: $0) }
+                }
+                world.broker.publish(
+                    messages, by: self,
+                    then: ifStillCurrent { [self] outcomes in
+                        if outcomes.contains(false) { return again(after: world.draw(50...100), results) }
+                        deleteResults(due, term)
+                    })
+            })
+    }
+
+    private func deleteResults(_ due: [ModelResult], _ term: Int64) {
+        world.database.ask(
+            self, .staged(term: term), { $0.published(due, term: term) },
+            then: ifStillCurrent { [self] _ in again(after: Timing.poll, results) })
     }
 
     // MARK: Stage

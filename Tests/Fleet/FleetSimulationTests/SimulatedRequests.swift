@@ -262,7 +262,9 @@ extension SimulatedMessage {
         let parts = (message.properties.messageID ?? "").split(separator: "/")
         if message.exchange == FleetBroker.deadExchange, let delivery {
             self = .deadLetter(delivery)
-        } else if parts.count == 3, let key = Int(parts[1]), let state = JobState(rawValue: String(parts[2])) {
+        } else if parts.count == 3, let key = Int(parts[1]),
+            let state = JobState(rawValue: String(parts[2].prefix { $0 != "-" }))
+        {
             if message.exchange == FleetBroker.resultsExchange {
                 let isOdd = mutants.contains(.resultIdFromDelivery)
                 self = .result(

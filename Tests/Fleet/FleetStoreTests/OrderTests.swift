@@ -160,7 +160,7 @@ struct LostWorkerTests {
             #expect(try await store.resolve(Ledger.identity("none"), as: .retry, reason: "") == "unknown")
             #expect(try await ledger.claim(unrepeatable("a"), by: next).result?.output == #"{"n":1}"#)
             #expect(try await ledger.claim(unrepeatable("b"), by: next).result?.state == .discarded)
-            #expect(try await ledger.scheduledJob("c")?.reason == "answer")
+            #expect(try await ledger.scheduledJob("c")?.reason == "scheduled")
             let again = try #require(try await ledger.claim(unrepeatable("c"), by: next).ownership)
             #expect(again.attempt <= again.attemptsMax && !again.isSuspect)
             #expect(try await ledger.record("a").errors.contains("the bank confirms"))

@@ -148,8 +148,9 @@ struct PullChoiceTests {
             #expect(try await pull.keys(me, atMost: 1) == ["a"])
             #expect(try await pull.keys(me, atMost: 2) == ["b"])
             #expect(try await pull.record("early").state == "cancelled")
-            // Its events are published once, with the first result.
-            #expect(try await [pull.offer("late"), pull.offer("late")] == ["ended as discarded", "finished"])
+            // The ledger has ended these, so their events are published with their results.
+            let due = try await pull.store.dueResults(atMost: 9, term: pull.term)
+            #expect(due.compactMap(\.job?.key).sorted() == ["cancelled", "early", "late"])
         }
     }
 

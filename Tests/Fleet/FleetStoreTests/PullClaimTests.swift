@@ -108,7 +108,7 @@ struct PullClaimTests {
                 #expect(try await pull.keys(victim) == expected)
                 try await pull.expireLease(of: victim)
             }
-            #expect(try await pull.offer("poison") == "ended as discarded")
+            #expect(try await pull.record("poison").state == "discarded")
             #expect(try await pull.keys(pull.session("last")) == ["good"])
         }
     }
@@ -189,7 +189,7 @@ struct PullClaimTests {
             let me = try await pull.session("me")
             for key in ["done", "running", "waiting"] { try await pull.offer(key) }
             try await pull.settle(pull.claim(me, atMost: 2).head(), by: me)
-            try await pull.store.staged(pull.store.due(atMost: 9), term: pull.term)
+            try await pull.ledger.pool.script("delete from gaia.scheduled_job")
             _ = try await pull.store.republish(subsystem: "session", urgent: false, olderThan: .zero, isCertain: true)
             #expect(try await pull.store.due(atMost: 9).map(\.job.key) == ["done"])
         }

@@ -70,7 +70,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
         SeededFault(.deadLetterStrategy) { try await $0.replaceQueue { $0["x-dead-letter-strategy"] = nil } },
         SeededFault(.overflowDrops) { deployment in
             try await deployment.setPolicy(
-                "gaia-intake", pattern: "^gaia[.](jobs[.].+|enqueue|parked)$", #"{"max-length": 1000}"#)
+                "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue)$", #"{"max-length": 1000}"#)
             try await deployment.replaceQueue { $0["x-overflow"] = nil }
         },
         SeededFault(.queueUnlimited) { try await $0.ask("DELETE", "/api/policies/\($0.place.name)/gaia-dead-letters") },

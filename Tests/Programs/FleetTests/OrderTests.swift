@@ -139,7 +139,7 @@ struct OrderTests {
             let result = try await fleet.mailbox.wait(for: "the second result") { contents in
                 contents.results.contains { $0.outcome == "succeeded" }
             }
-            #expect(Set(result.results.map(\.id)) == ["test/k/indeterminate", "test/k/succeeded"])
+            #expect(Set(result.results.map(\.outcome)) == ["indeterminate", "succeeded"])
             #expect(recorder.runs.count == 2)
         }
         never.open()

@@ -165,6 +165,25 @@ struct ParkingTests {
         }
     }
 
+    @Test("A full job queue does not delay the parked jobs of another subsystem")
+    func fullQueue() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            func parked(_ type: JobType, _ key: String) -> AMQPMessage {
+                var message = job(type, key).message()
+                (message.exchange, message.properties.expiration) = (FleetBroker.parkedExchange, "1")
+                return message
+            }
+            var topology = FleetBroker.topology(subsystems: ["full", "test"])
+            let full = try #require(topology.queues.firstIndex { $0.name == FleetBroker.jobsQueue("full") })
+            topology.queues[full].arguments["x-max-length"] = .int(1)
+            try await fleet.place.withBroker { [topology] in try await $0.declare(topology) }
+            // The broker stops returning messages when 32 of them are rejected.
+            try await fleet.publish((0..<200).map { parked("full.work.v1", "full-\($0)") })
+            try await fleet.publish([parked(Added.type, "k")])
+            #expect(try await fleet.place.take(1, from: FleetBroker.jobsQueue("test"))[0].properties.messageID == "k")
+        }
+    }
+
     @Test("The header CC does not make more copies of a parked message")
     func copies() async throws {
         try await TestFleet.use(workers: 0) { fleet in

@@ -235,7 +235,8 @@ struct RightsTests {
             try await guarded.importing(guarded.definitions.topology)
             let wanted = [
                 "gaia.jobs.gaia": "gaia-intake", "gaia.jobs.api": "gaia-intake", "gaia.enqueue": "gaia-intake",
-                "gaia.parked": "gaia-intake", "gaia.dead": "gaia-dead-letters", "gaia.unroutable": "gaia-dead-letters",
+                "gaia.parked.api": "gaia-intake", "gaia.dead": "gaia-dead-letters",
+                "gaia.unroutable": "gaia-dead-letters",
             ]
             for (name, policy) in wanted {
                 try await eventually("\(name) to have its policy") {

@@ -110,6 +110,23 @@ extension BrowserTests {
             #expect(output.value["user-agent"].string?.contains("Chrome/") == true)
         }
 
+        @Test(
+            "Headers follow a redirect within the origin, but do not come back from another one",
+            arguments: [true, false])
+        func headersAfterRedirects(_ leavesOrigin: Bool) async throws {
+            let server = try await PageServer.shared.value
+            let end = server.url("headers?id=back-\(leavesOrigin)")
+            let middle =
+                leavesOrigin ? "http://localhost:\(server.port)/redirect?to=\(end)" : server.url("redirect?to=\(end)")
+            let output = try await BrowserFixture.shared.visit(
+                VisitParameters(
+                    url: server.url("redirect?to=\(middle)"),
+                    evaluate: "JSON.parse(document.getElementById('headers').textContent)",
+                    page: Self.options { $0.headers = ["X-Secret": "s3cret"] }))
+            #expect(output.final_url.string == end)
+            #expect(output.value["x-secret"].string == (leavesOrigin ? nil : "s3cret"))
+        }
+
         @Test("An option value that the browser does not know fails the job", arguments: ["timezone", "locale"])
         func unknown(_ name: String) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)

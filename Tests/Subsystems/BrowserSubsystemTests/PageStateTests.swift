@@ -76,9 +76,11 @@ struct PageURLTests {
 
     @Test("Headers are added only for the job's origins, and removed from redirects to others")
     func headers() {
+        let trusted = TrustedRequests(origins: ["http://a.example"])
         func sent(_ url: String, _ own: [String: String]) -> [String: String] {
+            let stopped = RequestStopped(requestId: url, request: RequestStopped.Request(url: url, headers: own))
             let headers = HeaderInjector.headers(
-                of: RequestStopped.Request(url: url, headers: own), ["X-Secret": "s"], ["http://a.example"])
+                of: stopped.request, ["X-Secret": "s"], isTrusted: trusted.admit(stopped))
             return Dictionary(uniqueKeysWithValues: headers.map { ($0.name, $0.value) })
         }
         #expect(sent("http://a.example/x", ["Accept": "*/*"]) == ["Accept": "*/*", "X-Secret": "s"])

@@ -6,7 +6,7 @@ import Logging
 import ServiceLifecycle
 import Synchronization
 
-/// Moves the jobs of pull subsystems from the broker to `gaia.offer`, and publishes their results.
+/// Moves the jobs of pull subsystems from the broker to `gaia.offer`, and answers repeats of jobs that have ended.
 ///
 /// An ordinary ``Worker`` does this, except that it offers a job where it would claim it. So repeats, conflicts, invalid messages
 /// and lost queues are handled by the same code for all jobs. When the pull subsystems change, the worker is replaced.

@@ -35,7 +35,7 @@ final class PullAPI: Sendable {
             case .workers: return try await register(RawJSON(body), token)
             case .worker(let id, let verb):
                 let body = try DocumentFields(
-                    RawJSON(body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
+                    RawJSON(repairing: body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
                 let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
                 let caller = PullCaller(accessToken: token.id, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
                 return try await perform(verb, body, caller, call)

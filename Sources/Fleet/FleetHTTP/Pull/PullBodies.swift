@@ -33,7 +33,7 @@ package enum PullLimit {
     /// The slots of a worker, and the jobs in one request.
     package static let jobs = 1...100
     /// The longest note or question, in Unicode code points.
-    package static let note = 2_000
+    package static let note = JobFailure.messageCharactersMax
     /// Up to a week.
     package static let milliseconds = 0...604_800_000
 }
@@ -64,13 +64,11 @@ extension DocumentFields {
 
     func names(_ member: String) throws -> [String]? { try list(member)?.map { try Self.name($0, member) } }
 
-    /// A text for people. A long one is cut, because refusing it would also refuse the outcome that it comes with.
+    /// A text that is repaired by the rules of ``JobFailure``, because refusing it would also refuse the outcome that it comes with.
     func note(_ member: String) throws -> String? {
-        try string(member).map { text in
-            String(
-                String.UnicodeScalarView(
-                    text.unicodeScalars.prefix(PullLimit.note).map { $0 == "\0" ? "\u{FFFD}" : $0 }))
-        }
+        guard let json = json(member) else { return nil }
+        guard let text = json.string else { throw InvalidJobDocument("'\(member)': expected a string") }
+        return text.repaired(lengthMax: PullLimit.note)
     }
 
     func duration(_ member: String) throws -> Duration? {
@@ -122,7 +120,7 @@ extension DocumentFields {
         guard let kind = kinds.first(where: { $0.name == named }) else {
             throw InvalidJobDocument("'kind' must be one of \(kinds.map(\.name).joined(separator: ", "))")
         }
-        return try JobFailure(kind, code: name("code") ?? "error", message: required("message", note))
+        return try JobFailure(kind, code: note("code") ?? "", message: required("message", note))
     }
 
     /// A time of day, as `HH:MM`.

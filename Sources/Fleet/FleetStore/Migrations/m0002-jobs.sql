@@ -76,7 +76,7 @@ create table gaia.scheduled_job (
     key text not null,
     due_at timestamptz not null,
     -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': stands in for a delivery that was parked
-    -- because the job was running. 'answer': the job has ended and its stored result must be published. 'held': the type is
+    -- because the job was running. 'answer': the job has ended, and the leader publishes its result. 'held': the type is
     -- paused.
     reason text not null check (reason in ('scheduled', 'retry', 'recheck', 'answer', 'held')),
     -- Only for 'recheck': the epoch that runs the job. When that epoch ends, the row is due at once.
@@ -88,6 +88,7 @@ create table gaia.scheduled_job (
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index scheduled_job_due on gaia.scheduled_job (due_at);
 create index scheduled_job_worker on gaia.scheduled_job (worker) where worker is not null;
+create index scheduled_job_answer on gaia.scheduled_job (due_at) where reason = 'answer';
 create index scheduled_job_held on gaia.scheduled_job (subsystem) where reason = 'held';
 
 -- Further queues that get the result of a job: those of repeats that arrived while it ran.

@@ -138,6 +138,8 @@ begin
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
     on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
     perform pg_notify('gaia_scheduled_job', '');
+    -- A repeat of the job may wait in a paused queue.
+    perform pg_notify('gaia_control', '');
     return 'cancelled';
 end $$;
 
@@ -168,8 +170,8 @@ begin
     delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
     -- An old request to cancel the job would end it again.
     delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
+    on conflict (subsystem, key) do update set due_at = now(), reason = 'scheduled', worker = null, epoch = null;
     perform pg_notify('gaia_scheduled_job', '');
     return 'replayed';
 end $$;
@@ -213,8 +215,9 @@ begin
         -- An old request to cancel the job would end it again.
         delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
     end if;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    values (the_subsystem, the_key, now(), case decision when 'retry' then 'scheduled' else 'answer' end)
+    on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
     perform pg_notify('gaia_scheduled_job', '');
     return 'resolved';
 end $$;

@@ -1,15 +1,12 @@
 -- Pull workers: workers that claim jobs over HTTP. Sessions are pull workers of the subsystem 'session'.
 --
---   broker ─▶ gaia.offer ─claim─▶ gaia.pull_claim ─complete─▶ gaia.scheduled_job ('answer') ─▶ the result is published
+--   broker ─▶ gaia.offer ─claim─▶ gaia.pull_claim ─complete─▶ gaia.scheduled_job ('answer') ─▶ the leader publishes the result
 --
 -- gaia.job still decides who owns a job. Rows of gaia.offer and gaia.pull_claim change only while the job's row is locked.
 
 -- 'push': gets its jobs from the broker. 'pull': claims them over HTTP. 'intake': the part of `gaia web` that moves jobs from the
 -- broker to gaia.offer.
 alter table gaia.worker add column mode text not null default 'push' check (mode in ('push', 'pull', 'intake'));
-
--- The ledger has ended the job by itself. Its events are published with its result.
-alter table gaia.job add column events_pending boolean not null default false;
 
 -- The subsystems that pull workers serve, with the defaults for their jobs.
 create table gaia.pull_subsystem (

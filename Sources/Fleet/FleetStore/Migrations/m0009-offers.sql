@@ -1,12 +1,14 @@
 -- How jobs get into gaia.offer: from the broker, and back from a pull worker. The caller of each function but the last must have
 -- locked the job's row.
 
--- Has the leader publish the job's message now. If the job has ended, the process that receives it publishes the stored result.
+-- Has the leader publish the job now, or its result if it has ended.
 create function gaia.publish_now(the_subsystem text, the_key text) returns void
 language plpgsql as $$
 begin
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, now(), case when finished_at is null then 'scheduled' else 'answer' end
+    from gaia.job where subsystem = the_subsystem and key = the_key
+    on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
     perform pg_notify('gaia_scheduled_job', '');
 end $$;
 
@@ -15,7 +17,7 @@ create function gaia.discard_queued(the_subsystem text, the_key text, code text,
 language plpgsql as $$
 begin
     update gaia.job
-    set state = 'discarded', token = token + 1, finished_at = now(), events_pending = true,
+    set state = 'discarded', token = token + 1, finished_at = now(),
         errors = gaia.with_error(errors, jsonb_build_object(
             'kind', 'permanent', 'code', code, 'message', message, 'attempt', attempt, 'worker', '', 'at', now()))
     where subsystem = the_subsystem and key = the_key;
@@ -66,7 +68,6 @@ begin
         token = token + case when has_ended then 1 else 0 end,
         crashes = case when has_left then crashes else gaia.crashes_of(j) end,
         finished_at = case when has_ended then now() end,
-        events_pending = has_ended,
         errors = case when has_left and not has_ended then errors else gaia.with_error(errors,
             gaia.error_of(subsystem, key, becomes, attempt, worker) || jsonb_build_object('lost', worker || '/' || epoch)) end
     where subsystem = j.subsystem and key = j.key;
@@ -80,7 +81,6 @@ end $$;
 
 -- Stores and offers a job that came from the broker. Returns
 -- - 'offered': the ledger is responsible for the job now, so its message can be acknowledged;
--- - 'ended': the ledger has ended the job, and its events are not published yet;
 -- - 'other': classify.sql finds out what to do.
 -- `task` has the columns of gaia.task, and is null in other subsystems. `attempts_max` is 0 for the subsystem's own number.
 create function gaia.offer_job(
@@ -117,12 +117,7 @@ begin
             select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))
     returning j.* into stored;
     if not found then
-        -- A job that was cancelled while it waited still has its offer.
-        delete from gaia.offer o using gaia.job j
-        where o.subsystem = subsystem and o.key = key and j.subsystem = subsystem and j.key = key and j.state <> 'queued';
-        update gaia.job j set events_pending = false
-        where j.subsystem = subsystem and j.key = key and j.events_pending and j.payload = payload;
-        return case when found then 'ended' else 'other' end;
+        return 'other';
     end if;
 
     if task is not null then

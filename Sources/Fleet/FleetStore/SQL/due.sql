@@ -5,7 +5,7 @@
 with scheduled as materialized (
     select subsystem, key, due_at, reason
     from gaia.scheduled_job
-    where due_at <= now()
+    where due_at <= now() and reason <> 'answer'
     order by due_at
     limit $1
 )

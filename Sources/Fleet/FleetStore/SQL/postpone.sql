@@ -3,7 +3,7 @@
 with refused as (
     select subsystem, key
     from gaia.scheduled_job
-    where subsystem = $2 and ($3::text is null or key = $3) and due_at <= now()
+    where subsystem = $2 and ($3::text is null or key = $3) and due_at <= now() and reason <> 'answer'
       and exists (select from gaia.leader where term = $1)
     order by key
     limit $5

@@ -18,4 +18,8 @@ with now_leading as (
 )
 delete from gaia.pull_receipt
 where ctid = any (array(
-    select ctid from gaia.pull_receipt where at < now() - interval '1 hour' and exists (select from now_leading) limit $2))
+    select ctid from gaia.pull_receipt r
+    where at < now() - interval '1 hour' and exists (select from now_leading)
+      -- results-due.sql still needs it.
+      and not exists (select from gaia.scheduled_job a where a.subsystem = r.subsystem and a.key = r.key and a.reason || '' = 'answer')
+    limit $2))

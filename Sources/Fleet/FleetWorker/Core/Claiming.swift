@@ -181,10 +181,7 @@ extension WorkerCore {
         claiming.repeats.add(contentsOf: batch.filter { !held.contains($0.identity) })
     }
 
-    private func isPaused(_ suspect: CrashSuspect) -> Bool {
-        let type = suspect.arrival.job.type
-        return pauses.isPaused(type: type) || pauses.isPaused(subsystem: type.subsystem)
-    }
+    private func isPaused(_ suspect: CrashSuspect) -> Bool { pauses.isPaused(type: suspect.arrival.job.type) }
 
     mutating func startAlone(_ suspect: CrashSuspect, _ isOurs: Bool) {
         let isOurs = isOurs && !isPaused(suspect)

@@ -286,7 +286,7 @@ package struct WorkerCore: Sendable {
     }
 
     private mutating func consume(_ subsystem: String) {
-        let isPaused = pauses.isPaused(subsystem: subsystem) || !isAcceptingJobs
+        let isPaused = pauses.stopsQueues(of: subsystem) || !isAcceptingJobs
         actions.append(.consume(subsystem, slots: isPaused ? 0 : shares.slots[subsystem] ?? 0))
     }
 
@@ -295,9 +295,9 @@ package struct WorkerCore: Sendable {
         let old = pauses
         pauses = new
         for subsystem in settings.slots.keys.sorted()
-        where new.isPaused(subsystem: subsystem) != old.isPaused(subsystem: subsystem) {
+        where new.stopsQueues(of: subsystem) != old.stopsQueues(of: subsystem) {
             consume(subsystem)
-            requeue(intake.setPaused(subsystem, new.isPaused(subsystem: subsystem)))
+            requeue(intake.setPaused(subsystem, new.stopsQueues(of: subsystem)))
         }
     }
 

@@ -177,5 +177,8 @@ extension CodingSession {
 
 extension DocumentFields {
     /// A required argument. ``MCPTool`` has checked that it is present.
-    fileprivate func text(_ name: String) throws -> String { try string(name) ?? "" }
+    /// Half a surrogate pair becomes U+FFFD, as in the requests of other pull workers.
+    fileprivate func text(_ name: String) throws -> String {
+        try self[name].flatMap { RawJSON(unchecked: String(Substring($0))).string } ?? string(name) ?? ""
+    }
 }

@@ -1,0 +1,17 @@
+import FleetModel
+import FleetStore
+
+/// Ends paused jobs whose cancellation would otherwise take effect only at their next claim, after the pause.
+struct CancelDuty: Duty {
+    let store: FleetStore
+    let wakeUp = AsyncSignal()
+
+    var name: String { "cancel" }
+
+    static let batchMax = 1_000
+    static let interval: Duration = .seconds(1)
+
+    func round(term: Int64) async throws -> Duration {
+        try await store.cancelWaiting(term: term, atMost: Self.batchMax) == Self.batchMax ? .zero : Self.interval
+    }
+}

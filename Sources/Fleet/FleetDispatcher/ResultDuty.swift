@@ -1,0 +1,78 @@
+import AMQPClient
+import FleetBroker
+import FleetModel
+import FleetStore
+import Logging
+
+/// Publishes the stored results that no worker publishes: of jobs that were cancelled or resolved while no worker had them, and of
+/// the jobs of pull workers. They do not pass through a job queue, so neither a pause nor a backlog delays them.
+struct ResultDuty: Duty {
+    private struct Unconfirmed: Error, CustomStringConvertible {
+        let outcome: AMQPPublishOutcome
+        var description: String { "results were not confirmed and will be published again: \(outcome)" }
+    }
+
+    let store: FleetStore
+    let publisher: AMQPPublisher
+    let wakeUp: AsyncSignal
+    let logger: Logger
+
+    var name: String { "results" }
+
+    static let batchMax = 500
+    /// For results that were postponed, and in case a notification is lost.
+    static let poll: Duration = .seconds(1)
+    /// The pause after a queue has refused a message is a tenth of the result's age, within these limits.
+    static let pauses: ClosedRange<Duration> = .seconds(5)...Duration.seconds(300)
+    /// As in a worker, a reply or an event that is still refused after this time is dropped. `gaia.results` has the same facts.
+    static let patience: Duration = .seconds(30)
+
+    func round(term: Int64) async throws -> Duration {
+        let due = try await store.dueResults(atMost: Self.batchMax, term: term)
+        if due.isEmpty { return Self.poll }
+        let messages = due.map(Self.messages)
+        var outcomes = await publisher.publish(Array(messages.joined()))[...]
+        let isOpen = publisher.isOpen
+        var (ends, lost): ([(due: DueResult, pause: Duration?)], AMQPPublishOutcome?) = ([], nil)
+        for (row, messages) in zip(due, messages) {
+            let own = Array(outcomes.prefix(messages.count))
+            outcomes.removeFirst(messages.count)
+            var (isRefused, isLost) = (false, false)
+            for (index, outcome) in own.enumerated() where outcome != .confirmed {
+                if case .unsendable(let reason) = outcome {
+                    logger.error("results: a message about \(row.identity) cannot be sent and is dropped: \(reason)")
+                } else if outcome.isRefusal(isOpen: isOpen) {
+                    isRefused = isRefused || index == 0 || row.age < Self.patience
+                } else {
+                    (isLost, lost) = (true, outcome)
+                }
+            }
+            // A refused result is postponed, so that one full queue does not hold up the results of other jobs.
+            let pause = min(max(row.age / 10, Self.pauses.lowerBound), Self.pauses.upperBound)
+            if !isLost { ends.append((row, isRefused ? pause : nil)) }
+        }
+        let done = try await store.published(ends, term: term)
+        let refused = ends.filter { $0.pause != nil }
+        if let first = refused.first {
+            logger.warning(
+                "results: a full queue refused messages of \(refused.count) jobs, such as \(first.due.identity); trying again"
+            )
+        }
+        if let lost { throw Unconfirmed(outcome: lost) }
+        return due.count == Self.batchMax && done + refused.count > 0 ? .zero : Self.poll
+    }
+
+    /// The result comes first.
+    private static func messages(_ due: DueResult) -> [AMQPMessage] {
+        guard let result = due.result else { return [] }
+        var messages = [result.message(correlationID: due.correlationID)]
+        if let job = due.job { messages += result.events(of: job) }
+        messages += due.replies.map { result.reply(to: $0.queue, correlationID: $0.correlationID) }
+        if let traceparent = due.traceparent {
+            for index in messages.indices {
+                messages[index].properties.headers[JobHeader.traceparent] = .string(traceparent)
+            }
+        }
+        return messages
+    }
+}

@@ -1,0 +1,9 @@
+-- The paused subsystems among these in which a job was cancelled: during the pause, or before it if the job has not arrived yet.
+-- $1 subsystems, $2 the age of the oldest request in ms
+select distinct s.name
+from unnest($1::text[]) as s (name)
+join gaia.pause p on p.scope in ('*', s.name)
+where exists (
+    select from gaia.cancellation c
+    where c.subsystem = s.name and c.requested_at > now() - $2::int8 * interval '1 millisecond'
+      and (c.requested_at >= p.since or not exists (select from gaia.job j where j.subsystem = c.subsystem and j.key = c.key)))

@@ -1,0 +1,64 @@
+import FleetModel
+import PostgresClient
+
+/// A job that has ended without a worker that could publish its result: the ledger ended it, or a pull worker did.
+package struct DueResult: Sendable {
+    package let identity: JobIdentity
+    package var dueAt: PostgresTimestamp
+    /// Nil if the job is gone, or has not ended.
+    package let result: JobResult?
+    /// Without its payload. Nil if its events are published already.
+    package let job: Job?
+    package let correlationID, traceparent: String?
+    /// The job's own reply queue, and those of its waiters.
+    package let replies: [(queue: String, correlationID: String)]
+    /// The time since the job ended.
+    package let age: Duration
+
+    fileprivate init(_ row: PostgresRow) throws {
+        let identity = try JobIdentity(subsystem: row.get("subsystem"), key: row.get("key"))
+        self.identity = identity
+        (dueAt, correlationID, traceparent) = try (row.get("due_at"), row.get("correlation_id"), row.get("traceparent"))
+        replies = try zip(row.get("reply_queues", as: [String].self), row.get("reply_ids", as: [String].self)).map {
+            (queue: $0, correlationID: $1)
+        }
+        age = .milliseconds(try row.get("age_ms", as: Int64?.self) ?? 0)
+        guard let type = try row.get("type", as: String?.self), let state = JobState(rawValue: try row.get("state"))
+        else {
+            (result, job) = (nil, nil)
+            return
+        }
+        result = try JobResult(
+            identity: identity, type: type, state: state, attempt: row.get("attempt"),
+            finishedAt: row.get("finished_at", as: PostgresTimestamp.self).iso8601, output: row.get("output"),
+            error: state == .succeeded ? nil : row.get("error", as: String?.self))
+        // A type that was damaged by hand must not hold back the result.
+        if try row.get("has_events", as: Bool.self), let type = try? JobType(validating: type) {
+            job = try Job(
+                type: type, key: identity.key, payload: [], correlationID: row.get("correlation_id"),
+                subject: row.get("subject"))
+        } else {
+            job = nil
+        }
+    }
+}
+
+extension FleetStore {
+    /// The oldest results that the leader must publish; none if the term has ended.
+    package func dueResults(atMost limit: Int, term: Int64) async throws -> [DueResult] {
+        try await pool.execute(SQL.resultsDue, [.int64(term), .int64(Int64(limit))]).map { try DueResult($0) }
+    }
+
+    /// - Parameter results: each with the pause before its next try, or with nil if it is done.
+    /// - Returns: how many are done.
+    @discardableResult
+    package func published(_ results: [(due: DueResult, pause: Duration?)], term: Int64) async throws -> Int {
+        if results.isEmpty { return 0 }
+        let values: [PostgresValue] = [
+            .int64(term), .textArray(results.map(\.due.identity.subsystem)),
+            .textArray(results.map(\.due.identity.key)),
+            .timestampArray(results.map(\.due.dueAt)), .int64Array(results.map { $0.pause?.milliseconds }),
+        ]
+        return try await pool.execute(SQL.resultsPublished, values).only().get(0, as: Int.self)
+    }
+}

@@ -1,0 +1,119 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+
+@Suite("Ids of events, and damaged text", .timeLimit(.minutes(10)))
+struct EventTests {
+    private func expectIDsAndTimes(_ events: [ReceivedMessage], sourceLocation: SourceLocation = #_sourceLocation) {
+        #expect(Set(events.compactMap(\.id)).count == events.count, "\(events)", sourceLocation: sourceLocation)
+        for event in events {
+            let time = event.document["time"]?.string?.wholeMatch(of: /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z/)
+            #expect(time != nil, "\(event)", sourceLocation: sourceLocation)
+        }
+    }
+
+    @Test("Each event and each result of a Swift worker has its own id and a time, also after a replay")
+    func swiftWorker() async throws {
+        let gate = Gate()
+        let failing = JobDefinition(Work.self) { (_: Work, context: JobContext) async throws -> Void in
+            let reporter = Task {
+                while (try? await Task.sleep(for: .milliseconds(100))) != nil { context.progress(0.5) }
+            }
+            defer { reporter.cancel() }
+            try await gate.pass()
+            throw JobFailure(.permanent, code: "a\0", message: "no")
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [failing]) { fleet in
+            try await fleet.enqueue([Job(Work("a"), key: "k", subject: "Ada")])
+            try await fleet.mailbox.wait(for: "progress") { $0.events.count >= 2 }
+            gate.open()
+            #expect(try await fleet.mailbox.result(of: "k").errorCode == "a\u{FFFD}")
+            try await fleet.store.pool.script("select gaia.replay('test', 'k')")
+            for _ in 1...2 { try await fleet.enqueue(Work(number: -1), key: "invalid") }
+            let contents = try await fleet.mailbox.wait(for: "both ends, and both rejections") { contents in
+                Set(contents.results.map(\.id)).count == 2
+                    && ["usability.failed", "job.rejected"].allSatisfy { type in
+                        contents.events.count { $0.type == "gaia.\(type)" } == 2
+                    }
+            }
+            expectIDsAndTimes(contents.events)
+        }
+    }
+
+    @Test("Each event of a pull worker has its own id and a time, and its end is reported once")
+    func pullWorker() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w")
+            try await pull.enqueue("k")
+            let job = try await worker.claim()
+            for _ in 1...5 { try await worker.send("progress", job: job, #", "fraction": 0.5"#) }
+            try await worker.send("fail", job: job, #", "message": "m", "kind": "permanent""#)
+            try await pull.fleet.mailbox.reply("k")
+            // The leader publishes in order, so this event comes after all of its events about the first job.
+            try await pull.store.pool.script(
+                "select gaia.enqueue('demo.greet.v1', '{}', 'last'), gaia.cancel('demo', 'last')")
+            let events = try await pull.fleet.mailbox.wait(for: "the events") {
+                $0.events.count >= 7 && $0.events.contains { $0.key == "last" }
+            }.events
+            #expect(events.count == 7 && events.count { $0.type == "gaia.job.progress" } == 5, "\(events)")
+            expectIDsAndTimes(events)
+        }
+    }
+
+    @Test("Damaged text from a pull worker is repaired, and the outcome is kept")
+    func damagedText() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w")
+            let long = String(repeating: "\u{301}", count: 3_000)
+            let rows: [(sent: [UInt8], stored: String)] = [
+                (Array(#"a\ud83d"#.utf8), "a\u{FFFD}"), (Array(#"\ude00\u0000"#.utf8), "\u{FFFD}\u{FFFD}"),
+                ([0x61, 0xF0, 0x9F], "a\u{FFFD}"), ([0x61, 0x0A, 0x00], "a\n\u{FFFD}"), (Array(long.utf8), long),
+                ([], ""),
+            ]
+            for (index, row) in rows.enumerated() {
+                try await pull.enqueue(SessionTask(title: "t"), key: "k\(index)")
+                let token = try await worker.claim()["token"]?.int ?? 0
+                for (verb, members) in [
+                    ("progress", #""note": "TEXT""#),
+                    ("fail", #""kind": "permanent", "code": "TEXT", "message": "TEXT""#),
+                ] {
+                    let text = #"{"epoch": 1, "jobs": [{"id": "session/k\#(index)", "token": \#(token), \#(members)}]}"#
+                    let body = Array(Array(text.utf8).replacing(Array("TEXT".utf8), with: row.sent))
+                    let head =
+                        "POST /v1/workers/\(worker.id)/\(verb) HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer \(pull.secret)\r\n"
+                        + "Connection: close\r\nContent-Type: application/json\r\nContent-Length: \(body.count)\r\n\r\n"
+                    let answer = try await RawHTTP.exchange(
+                        Array(head.utf8) + body, port: pull.web.port, keepsOpen: true)
+                    try #require(answer.hasPrefix("HTTP/1.1 200"), "\(answer)")
+                }
+                let error = try await pull.fleet.mailbox.reply("k\(index)").document["data"]?["error"]
+                let swift = JobFailure(.permanent, code: row.stored, message: row.stored)
+                #expect(error?["code"]?.string == swift.code && error?["message"]?.string == swift.message, "\(index)")
+                #expect(swift.message.unicodeScalars.count <= 2_000)
+            }
+        }
+    }
+
+    @Test("Half of a surrogate pair in a text parameter is refused with that reason, by AMQP and by HTTP")
+    func halfPair() async throws {
+        try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { web in
+            func reason(_ key: String, _ payload: String) async throws -> String {
+                try await web.fleet.enqueue([
+                    Job(type: Work.type, key: key, payload: Array(payload.utf8), replyTo: "reply")
+                ])
+                return try await web.fleet.mailbox.reply(key).document["data"]?["message"]?.string ?? ""
+            }
+            #expect(
+                try await reason("lead", #"{"text": "\\ud800 \ud83d\ude00 \ud83d"}"#).contains(
+                    #"surrogate pair, such as \ud83d;"#))
+            #expect(try await reason("trail", #"{"text": "\uDE00"}"#).contains(#"surrogate pair, such as \uDE00;"#))
+            #expect(
+                try await reason("other", #"{"text": 5, "more": "\ud83d"}"#).contains("'text' is not of type string"))
+            let answer = try await web.post(
+                #"{"type": "test.work.v1", "key": "http", "payload": {"text": "\ud83d"}}"#, "?wait=60")
+            #expect(answer.status == 422 && answer.text.contains("surrogate pair"), "\(answer)")
+        }
+    }
+}
