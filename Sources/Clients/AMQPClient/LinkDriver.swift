@@ -71,11 +71,12 @@ final class LinkDriver<Role: LinkRole> {
                 try serve(endpoint, &link)
                 return nil
             } catch {
+                // There is a link only after the login.
+                let isLogin = link == nil && error.isPermanent
                 role.lost(link, error)
                 // Closes the socket before the next attempt.
                 link = nil
                 if role.isClosing { return nil }
-                let isLogin = error.kind == .credentialsRefused || error.kind == .virtualHostNotFound
                 // From now on all errors are retried: a user that is created again has no permissions at first.
                 if isLogin, configuration.retriesFirstLogin { waitsForLogin = true }
                 if error.isPermanent, !hasServed, !waitsForLogin { return error }

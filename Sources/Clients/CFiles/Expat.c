@@ -72,6 +72,17 @@ static void on_text(void *user, const XML_Char *bytes, int count) {
     if (xml->flaw == GAIA_XML_OK) xml->handlers.text(xml->user, bytes, (size_t)count);
 }
 
+static void on_comment(void *user, const XML_Char *text) {
+    (void)text;
+    struct gaia_xml *xml = user;
+    if (xml->flaw == GAIA_XML_OK) xml->handlers.other(xml->user);
+}
+
+static void on_instruction(void *user, const XML_Char *target, const XML_Char *text) {
+    (void)target;
+    on_comment(user, text);
+}
+
 static void on_doctype(
     void *user, const XML_Char *name, const XML_Char *system, const XML_Char *public, int has_internal_subset) {
     (void)name, (void)system, (void)public, (void)has_internal_subset;
@@ -139,6 +150,8 @@ struct gaia_xml *gaia_xml_open(
     XML_SetUserData(xml->parser, xml);
     XML_SetElementHandler(xml->parser, on_start, on_end);
     XML_SetCharacterDataHandler(xml->parser, on_text);
+    XML_SetCommentHandler(xml->parser, on_comment);
+    XML_SetProcessingInstructionHandler(xml->parser, on_instruction);
     XML_SetDoctypeDeclHandler(xml->parser, on_doctype, on_doctype_end);
     XML_SetEntityDeclHandler(xml->parser, on_entity_declaration);
     XML_SetSkippedEntityHandler(xml->parser, on_skipped_entity);

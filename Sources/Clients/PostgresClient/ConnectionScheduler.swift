@@ -48,13 +48,15 @@ package struct ConnectionScheduler {
 
     package let size: Int
     private let backoff: PostgresBackoff
+    private let retriesFirstLogin: Bool
     package private(set) var up = 0
     package private(set) var attempts = 0
     package private(set) var failures = 0
     package private(set) var hasEverConnected = false
     package private(set) var nextAttempt: MonotonicInstant?
 
-    package init(size: Int, backoff: PostgresBackoff) {
+    package init(size: Int, backoff: PostgresBackoff, retriesFirstLogin: Bool = false) {
+        self.retriesFirstLogin = retriesFirstLogin
         self.size = size
         self.backoff = backoff
     }
@@ -82,7 +84,7 @@ package struct ConnectionScheduler {
     package mutating func failed(_ error: PostgresError, _ now: MonotonicInstant, random: () -> Double) -> Decision {
         attempts -= 1
         failures += 1
-        if error.forbidsConnecting, !hasEverConnected { return .giveUp }
+        if error.forbidsConnecting, !hasEverConnected, !retriesFirstLogin { return .giveUp }
         let at = now + backoff.ceiling(failures: failures) * random()
         nextAttempt = at
         return .retry(at: at)

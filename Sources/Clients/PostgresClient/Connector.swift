@@ -111,14 +111,20 @@ final class ConnectAttempt: Sendable {
     func take() -> ConnectionHandle? { made.withLock { $0.take() } }
 
     private func connect() -> Outcome {
-        var failure = PostgresError(kind: .unavailable, message: "no host to connect to")
-        for host in configuration.hosts {
+        var hosts = configuration.hostsToTry
+        var failures: [PostgresError] = []
+        while failures.count < hosts.count {
             if stopped.load(ordering: .acquiring) { return .failed(.poolClosed) }
-            switch connect(host) {
-            case .connected: return .connected
-            case .failed(let error): failure = error
+            let host = hosts[failures.count]
+            guard case .failed(let error) = connect(host) else { return .connected }
+            if failures.count < configuration.hosts.count, let again = configuration.secondChoice(host, after: error) {
+                hosts.append(again)
             }
+            failures.append(error)
         }
+        // The last host is often only a standby, and the reason that matters is that of another.
+        var failure = failures[failures.count - 1]
+        failure.message = failures.map(\.message).joined(separator: "; ")
         return .failed(failure)
     }
 

@@ -44,7 +44,8 @@ final class EngineLoop {
         self.engine = engine
         configuration = engine.configuration
         logger = engine.logger
-        scheduler = ConnectionScheduler(size: engine.plan.size, backoff: engine.configuration.backoff)
+        scheduler = ConnectionScheduler(
+            size: engine.plan.size, backoff: configuration.backoff, retriesFirstLogin: configuration.retriesFirstLogin)
         waiters = WaiterQueue(limit: engine.configuration.maxWaiters)
         poller.watch(engine.inbox.wakeup.descriptor, for: .read, token: Self.inboxToken)
     }

@@ -48,6 +48,11 @@ public struct PostgresConfiguration: Sendable {
     /// How long closing waits for running statements.
     public var closeTimeout: Duration = .seconds(5)
     public var backoff = PostgresBackoff()
+    /// Whether a pool retries when its first login is refused. Set it if something else checks the login. A listener always retries.
+    public var retriesFirstLogin = false
+    /// Whether `target_session_attrs=read-write` also accepts a primary whose sessions are read-only, if no host has others. It
+    /// lets a role that can only read use the same URL as the rest of the fleet.
+    public var acceptsReadOnlyPrimary = false
     /// More settings for each session, such as `plan_cache_mode`. Names and values as in postgresql.conf, without spaces.
     public var sessionSettings: [String: String] = [:]
     /// Maximum number of callers that wait for a connection. More are refused with ``PostgresError/Kind/acquireTimeout``.
@@ -61,7 +66,7 @@ public struct PostgresConfiguration: Sendable {
     /// Maximum number of notifications that a listener buffers for a slow reader.
     public var maxBufferedNotifications = 1024
 
-    /// The libpq keywords for each host. Hosts are tried in this order.
+    /// The libpq keywords for each host.
     let hosts: [[String: String]]
 
     /// - Parameter password: replaces the password in the URL. It is used as it is, without percent-decoding.
@@ -71,6 +76,15 @@ public struct PostgresConfiguration: Sendable {
         if let password { keywords["password"] = password }
         applicationName = keywords["application_name"] ?? "gaia"
         hosts = try Self.splitHosts(keywords)
+        // libpq applies this one only in its blocking call.
+        if let text = keywords["connect_timeout"] {
+            guard let seconds = Int(text), (1...3_600).contains(seconds) else {
+                throw PostgresError(
+                    kind: .invalidConfiguration,
+                    message: "connect_timeout in the database URL must be a number of seconds from 1 to 3600")
+            }
+            connectTimeout = .seconds(seconds)
+        }
     }
 
     private static func parse(_ url: String) throws(PostgresError) -> [String: String] {
@@ -134,6 +148,27 @@ public struct PostgresConfiguration: Sendable {
             return one
         }
     }
+
+    /// The hosts of one connection attempt, in order. libpq sees one host at a time, so it cannot choose between them.
+    var hostsToTry: [[String: String]] {
+        (hosts[0]["load_balance_hosts"] == "random" ? hosts.shuffled() : hosts).map { host in
+            host[Self.sessionKind] == "prefer-standby" ? host.merging([Self.sessionKind: "standby"]) { $1 } : host
+        }
+    }
+
+    /// How to try a host again after all others, if it had the wrong kind of session. Such an error has no code, only libpq's text.
+    func secondChoice(_ host: [String: String], after error: PostgresError) -> [String: String]? {
+        let kind: String
+        switch hosts[0][Self.sessionKind] {
+        case "prefer-standby" where error.message.contains("not in hot standby mode"): kind = "any"
+        case "read-write" where acceptsReadOnlyPrimary && error.message.contains("session is read-only"):
+            kind = "primary"
+        default: return nil
+        }
+        return host.merging([Self.sessionKind: kind]) { $1 }
+    }
+
+    private static let sessionKind = "target_session_attrs"
 
     /// The libpq keywords for one host.
     func keywords(host: [String: String]) -> [String: String] {

@@ -29,6 +29,8 @@ public final class PostgresListener: Sendable {
         plan.probeInterval = configuration.probeInterval
         plan.hooks.onUp = { buffer.append(.reconnected) }
         plan.hooks.onNotification = { buffer.append(.message(channel: $0, payload: $1)) }
+        var configuration = configuration
+        configuration.retriesFirstLogin = true
         engine = Engine(configuration: configuration, plan: plan, logger: logger)
     }
 
@@ -36,7 +38,9 @@ public final class PostgresListener: Sendable {
 
     /// Connects, listens, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled.
     ///
-    /// - Throws: errors that a retry cannot fix, and only if no connection has ever succeeded.
+    /// A refused login is logged and retried, even the first one: a process can work without notifications.
+    ///
+    /// - Throws: if its thread cannot be started.
     public func run() async throws(PostgresError) {
         engine.post(.start)
         let end = await withTaskCancellationHandler {

@@ -28,7 +28,7 @@ public final class PostgresPool: Sendable {
     /// Connects, and reconnects whenever a connection is lost, until ``close()`` is called or the task is cancelled.
     ///
     /// - Throws: errors that a retry cannot fix (wrong password, missing database), and only if no connection has ever succeeded.
-    ///   If the server is unreachable, it keeps trying.
+    ///   If the server is unreachable, or with ``PostgresConfiguration/retriesFirstLogin``, it keeps trying.
     public func run() async throws(PostgresError) {
         engine.post(.start)
         let end = await withTaskCancellationHandler {

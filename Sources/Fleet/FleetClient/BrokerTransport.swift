@@ -15,6 +15,8 @@ package struct EnqueueReport: Sendable {
 
     /// Whether the fleet has the job.
     package var isSafe: Bool { ["queued", "scheduled", "duplicate"].contains(status) }
+    /// Whether sending the job again would not help.
+    package var isFinal: Bool { ["conflict", "invalid"].contains(status) }
 }
 
 /// The two connections of a client: one publishes, the other has the reply queue. Immediate jobs go directly to their queue, and
@@ -114,8 +116,7 @@ package final class BrokerTransport: JobTransport {
     private static func requireSafe(_ documents: [JobDocument], _ reports: [EnqueueReport]) throws {
         var reasons: [JobIdentity: String] = [:]
         for (document, report) in zip(documents, reports) where !report.isSafe {
-            // Sending it again would not help.
-            if ["conflict", "invalid"].contains(report.status) {
+            if report.isFinal {
                 throw FleetClientError.rejected(
                     document.job.identity, reason: report.status, message: report.message ?? "")
             }
@@ -137,9 +138,12 @@ package final class BrokerTransport: JobTransport {
         for (index, ticket) in tickets.enumerated() {
             documents[index] = documents[index].with { ($0.replyTo, $0.correlationID) = (queue.name, ticket.id) }
         }
-        var now = await producer.enqueue(documents.filter(\.isImmediate).map(\.job))[...]
-        var later = try await request(documents.filter { !$0.isImmediate }, within: limit)[...]
-        var reports = documents.map { $0.isImmediate ? EnqueueReport(now.removeFirst()) : later.removeFirst() }
+        // Only the dispatcher can refuse a job together with its upstream job.
+        let dependencies = RequestDependencies(documents)
+        let isDirect = documents.indices.map { documents[$0].isImmediate && !dependencies.isUpstream($0) }
+        var now = await producer.enqueue(zip(documents, isDirect).filter(\.1).map(\.0.job))[...]
+        var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
+        var reports = isDirect.map { $0 ? EnqueueReport(now.removeFirst()) : later.removeFirst() }
         for (index, ticket) in tickets.enumerated() where reports[index].isSafe {
             // A repeat does not start a delayed job early, because the ledger has the job by now. For a duplicate, the dispatcher
             // keeps only the first sender's `reply_to`, so only a repeat gets the result.
@@ -153,16 +157,41 @@ package final class BrokerTransport: JobTransport {
     /// Asks the dispatcher to enqueue the jobs, in as many requests as their size needs. Each request has the time limit, and the trace
     /// context of its first job.
     package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
-        var (parts, bytes): ([[JobDocument]], Int) = ([[]], 0)
-        for document in documents {
-            let size = document.line.utf8.count
-            if bytes + size > Self.requestBytes { (parts, bytes) = (parts + [[]], 0) }
-            parts[parts.count - 1].append(document)
-            bytes += size
+        let sizes = documents.map(\.line.utf8.count)
+        if documents.count <= EnqueueRequest.jobsMax, sizes.reduce(0, +) <= Self.requestBytes {
+            return try await requestPart(documents, within: limit)
         }
-        var reports: [EnqueueReport] = []
-        for part in parts { reports += try await requestPart(part, within: limit) }
-        return reports
+        // The dispatcher sees one part at a time. So upstream jobs go first, and their refusals are passed on here.
+        var dependencies = RequestDependencies(documents)
+        var reports = [EnqueueReport?](repeating: nil, count: documents.count)
+        var open = dependencies.upstreamFirst[...]
+        while !open.isEmpty {
+            var (part, bytes): ([Int], Int) = ([], 0)
+            while let line = open.first, part.count < EnqueueRequest.jobsMax,
+                part.isEmpty || bytes + sizes[line] <= Self.requestBytes
+            {
+                open.removeFirst()
+                guard reports[line] == nil else { continue }
+                part.append(line)
+                bytes += sizes[line]
+            }
+            let jobs = part.map { line in
+                let document = documents[line]
+                guard document.isImmediate, dependencies.isUpstream(line) else { return document }
+                // With a delay, the job goes to the ledger, which reports a conflict.
+                return JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1))
+            }
+            for (line, report) in zip(part, try await requestPart(jobs, within: limit)) {
+                reports[line] = report
+                guard !report.isSafe else { continue }
+                for refusal in dependencies.refuseDependents(of: line) {
+                    reports[refusal.line] = EnqueueReport(
+                        status: report.isFinal ? "invalid" : "failed", message: refusal.message)
+                }
+            }
+        }
+        let cycle = "the job is part of a cycle, or waits for one; remove the cycle from 'after'"
+        return reports.map { $0 ?? EnqueueReport(status: "invalid", message: cycle) }
     }
 
     /// Larger requests are split. This is a quarter of the largest message that RabbitMQ 4 takes by default.

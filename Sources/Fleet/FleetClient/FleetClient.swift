@@ -100,6 +100,7 @@ public struct FleetClient: Service {
         let unsent = try jobs.map { try options.job($0.parameters, key: $0.key, producer: name) }
         var handles: [JobHandle<Parameters>] = []
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
+            if let flaw = options.after.flaw(for: changed) { throw FleetClientError.invalid(flaw) }
             let results = try await transport.send(try changed.map { try options.document($0) })
             handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1) }
         }

@@ -56,8 +56,10 @@ public final class Dispatcher: Service {
             topology: topology, logger: logger, onEvent: { [consuming] in consuming.note($0) })
         consumerCheck = ConsumerCheck(amqp)
         let took = Timer(label: "gaia_database_seconds", dimensions: [("part", "dispatcher")], factory: metrics)
+        var pooled = FleetStore.keyed(configuration.database)
+        pooled.retriesFirstLogin = true
         pool = PostgresPool(
-            configuration: FleetStore.keyed(configuration.database), logger: logger,
+            configuration: pooled, logger: logger,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         store = FleetStore(pool: pool)
         var listening = configuration.database

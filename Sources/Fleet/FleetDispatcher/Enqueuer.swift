@@ -9,7 +9,7 @@ import Tracing
 /// The result for one job of an enqueue request.
 public struct EnqueueResult: Sendable, Equatable {
     public enum Status: String, Sendable, CaseIterable {
-        /// The broker has confirmed the job.
+        /// The job can run now. The broker has confirmed it, or the ledger has it because other jobs of the request wait for it.
         case queued
         /// The delayed or waiting job, or the schedule, is in the ledger.
         case scheduled
@@ -59,6 +59,9 @@ public struct EnqueueResult: Sendable, Equatable {
 /// Enqueues the jobs of a request, which came over AMQP or HTTP. Immediate jobs are published to the broker. Delayed jobs and
 /// schedules are written to the ledger. Jobs that no worker could run are refused. It returns after broker or ledger have
 /// confirmed.
+///
+/// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
+/// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
 public struct Enqueuer: Sendable {
     /// What to do with an immediate job that the ledger already has.
     public enum Repeats: Sendable {
@@ -105,6 +108,8 @@ public struct Enqueuer: Sendable {
     ) async -> [EnqueueResult] {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
+        // Invalid jobs are reported below.
+        var dependencies = RequestDependencies(jobs.map { try? $0.get() })
         let end = ContinuousClock.now + patience
         let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
         for (index, element) in jobs.enumerated() {
@@ -140,7 +145,7 @@ public struct Enqueuer: Sendable {
                         "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
                 } else if document.cron != nil {
                     schedules.append(entry)
-                } else if document.isImmediate {
+                } else if document.isImmediate, !dependencies.isUpstream(index) {
                     now.append(entry)
                 } else {
                     later.append(entry)
@@ -155,7 +160,8 @@ public struct Enqueuer: Sendable {
                 break
             }
         }
-        await self.schedule(later, until: end, &lines)
+        for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
+        await self.schedule(later, &dependencies, until: end, &lines)
         switch repeats {
         case .published: break
         case .answered(let newTo): now = await look(now, newTo: newTo, until: end, &lines)
@@ -223,20 +229,77 @@ public struct Enqueuer: Sendable {
         }
     }
 
+    /// Jobs whose upstream job turns out to be a duplicate need another round.
     private func schedule(
-        _ later: [Entry], until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
+        _ later: [Entry], _ dependencies: inout RequestDependencies, until end: ContinuousClock.Instant,
+        _ lines: inout [EnqueueResult]
     ) async {
         if later.isEmpty { return }
-        do {
-            let requests = later.map {
+        refuseDependents(of: Array(lines.indices), &dependencies, &lines)
+        for job in contested(later.filter { lines[$0.line].isSafe }) {
+            refuse(dependencies.refuseDependents(of: job), as: .invalid, &lines)
+        }
+        var open = later.filter { lines[$0.line].isSafe }
+        while !open.isEmpty {
+            let requests = open.map {
                 ScheduleRequest(
                     job: $0.document.job, payload: $0.document.payload, delay: $0.document.delay ?? .zero,
                     after: $0.document.after)
             }
-            let answers = try await patiently(until: end) { try await self.store.schedule(requests) }
-            for (entry, answer) in zip(later, answers) { note(answer, entry, &lines) }
-        } catch {
-            fail(later, error, &lines)
+            let answers: [ScheduleAnswer]
+            do { answers = try await patiently(until: end) { try await self.store.schedule(requests) } } catch {
+                return fail(open, error, &lines)
+            }
+            var (repeats, again): ([Entry], [Entry]) = ([], [])
+            for (entry, answer) in zip(open, answers) {
+                note(answer, entry, &lines)
+                switch answer {
+                case .upstreamNotAdded: again.append(entry)
+                case .scheduled where entry.document.isImmediate: lines[entry.line].status = .queued
+                // A worker answers the repeat with the result.
+                case .duplicate where entry.document.isImmediate && entry.document.job.replyTo != nil:
+                    repeats.append(entry)
+                default: break
+                }
+            }
+            if !repeats.isEmpty { await publish(repeats, &lines) }
+            refuseDependents(of: open.map(\.line), &dependencies, &lines)
+            open = again.filter { lines[$0.line].isSafe }
+        }
+    }
+
+    /// The keys that different jobs of the request have. The ledger will refuse at least one of these jobs.
+    private func contested(_ entries: [Entry]) -> [JobIdentity] {
+        var first: [JobIdentity: JobDocument] = [:]
+        return entries.map(\.document).filter { document in
+            guard let earlier = first[document.job.identity] else {
+                first[document.job.identity] = document
+                return false
+            }
+            return earlier.job.type != document.job.type || !RawJSON.areSame(earlier.payload, document.payload)
+                || !Set(earlier.after).isSuperset(of: document.after)
+        }.map(\.job.identity)
+    }
+
+    /// Refuses the jobs that wait for those of these lines that are refused: for good, if their upstream job is.
+    private func refuseDependents(
+        of candidates: [Int], _ dependencies: inout RequestDependencies, _ lines: inout [EnqueueResult]
+    ) {
+        for line in candidates where [.conflict, .invalid].contains(lines[line].status) {
+            refuse(dependencies.refuseDependents(of: line), as: .invalid, &lines)
+        }
+        for line in candidates where !lines[line].isSafe {
+            refuse(dependencies.refuseDependents(of: line), as: .failed, &lines)
+        }
+    }
+
+    /// A job that has a reason of its own keeps it.
+    private func refuse(
+        _ refusals: [RequestDependencies.Refusal], as status: EnqueueResult.Status, _ lines: inout [EnqueueResult]
+    ) {
+        for refusal in refusals where lines[refusal.line].isSafe {
+            lines[refusal.line].status = status
+            lines[refusal.line].message = refusal.message
         }
     }
 
@@ -251,6 +314,7 @@ public struct Enqueuer: Sendable {
             lines[entry.line].message =
                 "the key already belongs to a job with another type or payload"
                 + (entry.document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
+        case .upstreamNotAdded: break
         case .cycle:
             lines[entry.line].status = .invalid
             lines[entry.line].message = "the job would wait for itself; remove the cycle from 'after'"

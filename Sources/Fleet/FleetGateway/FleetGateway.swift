@@ -40,6 +40,7 @@ package final class Gateway: Service {
         (self.configuration, self.logger, self.onReady) = (configuration, logger, onReady)
         var database = configuration.database
         database.poolSize = 1
+        database.retriesFirstLogin = true
         pool = PostgresPool(configuration: database, logger: logger)
     }
 

@@ -43,6 +43,7 @@ public final class HTTPService: Service {
         self.onReady = onReady
         var database = FleetStore.keyed(configuration.database)
         database.applicationName = "\(configuration.name) http"
+        database.retriesFirstLogin = true
         database.acquireTimeout = configuration.backendTimeout
         database.statementTimeout = configuration.backendTimeout
         // A request that waits for a locked row blocks a connection that others need.

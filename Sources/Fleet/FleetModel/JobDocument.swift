@@ -46,6 +46,10 @@ public struct JobDocument: Sendable, Equatable {
     ///
     /// - Parameter text: the text of a ``RawJSON``.
     public init(compact text: Substring.UTF8View) throws(InvalidJobDocument) {
+        do { try self.init(reading: text) } catch { throw error.naming(text) }
+    }
+
+    private init(reading text: Substring.UTF8View) throws(InvalidJobDocument) {
         let fields = try DocumentFields(text, of: "a job", known: Self.names, otherwise: "a job must be a JSON object")
         guard let typeName = try fields.string("type") else { throw InvalidJobDocument("'type' is missing") }
         guard let key = try fields.string("key") else {
@@ -233,7 +237,21 @@ public struct EnqueueRequest: Sendable {
 /// A JSON document is not a valid job. The description says why.
 public struct InvalidJobDocument: Error, Sendable, Equatable, CustomStringConvertible {
     public let description: String
+    /// What can be read of the job's name, so that the jobs that wait for it can be refused too.
+    package private(set) var subsystem, key: String?
+
     public init(_ description: String) { self.description = description }
+
+    fileprivate func naming(_ text: Substring.UTF8View) -> InvalidJobDocument {
+        var error = self
+        for member in JSONSlices.members(of: text) ?? [] where member.value.first == UInt8(ascii: "\"") {
+            if member.name == "key" { error.key = JSONString.text(member.value) }
+            guard member.name == "type", let type = JSONString.text(member.value) else { continue }
+            let subsystem = String(type.prefix { $0 != "." })
+            if subsystem != type, JobType.isSubsystem(subsystem) { error.subsystem = subsystem }
+        }
+        return error
+    }
 }
 
 extension Job {

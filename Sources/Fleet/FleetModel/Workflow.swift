@@ -1,5 +1,5 @@
 /// A job that another job waits for: an entry of `after` in a ``JobDocument``.
-public struct Upstream: Sendable, Equatable, ExpressibleByStringInterpolation {
+public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
     /// The job, as `SUBSYSTEM/KEY`. It does not have to exist yet.
     public let job: String
     /// Whether any end of that job is enough. Otherwise it must succeed.
@@ -56,6 +56,15 @@ public struct Upstream: Sendable, Equatable, ExpressibleByStringInterpolation {
 }
 
 extension [Upstream] {
+    /// Why these jobs cannot all have this `after`: one of them would wait for itself, and the others for it.
+    package func flaw(for jobs: [Job]) -> String? {
+        if isEmpty { return nil }
+        let named = Set(compactMap { JobIdentity($0.job) })
+        return jobs.first { named.contains($0.identity) }.map {
+            "\($0.identity) would wait for itself; remove the cycle from 'after'"
+        }
+    }
+
     /// The value of `after` as JSON text.
     package var document: String {
         let entries = map { upstream in
@@ -165,6 +174,7 @@ extension JobContext {
     ) async throws {
         if jobs.isEmpty { return }
         try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
+            if let flaw = after.flaw(for: jobs) { throw WorkflowError.invalid("no job was enqueued: \(flaw)") }
             var identity: JobIdentity?
             var documents: [JobDocument] = []
             do {

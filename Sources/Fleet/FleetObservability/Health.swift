@@ -133,7 +133,7 @@ public final class HealthMonitor: Sendable {
     private func report(_ watched: CachedCheck) async -> HealthReport.Part {
         let health =
             await watched.health(timeout, cacheTime)
-            ?? ComponentHealth(.fail, "the health check has not answered within \(timeout.inSeconds) seconds")
+            ?? ComponentHealth(.fail, "the health check has not answered within \(timeout)")
         return HealthReport.Part(name: watched.part.name, isNeeded: watched.part.isNeeded, health: health)
     }
 
@@ -226,12 +226,4 @@ public struct HealthReport: Sendable, Equatable {
 
     /// Whether the process can accept work.
     public var isReady: Bool { stage == .serving && status < .fail }
-}
-
-extension Duration {
-    /// For messages. Whole seconds have no decimal point.
-    fileprivate var inSeconds: String {
-        let seconds = self / .seconds(1)
-        return seconds == seconds.rounded() ? "\(Int(seconds))" : "\(seconds)"
-    }
 }

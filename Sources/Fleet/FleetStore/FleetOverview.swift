@@ -59,6 +59,10 @@ public struct FleetOverview: Sendable, Equatable {
     /// Sessions in this database, and the limit of the whole server.
     public var sessions = 0
     public var sessionsMax = 0
+    /// A standby does not see the locks of the primary, and its data can be old. So it cannot tell which processes run.
+    public var isStandby = false
+    /// Whether the server or the database makes all sessions read-only.
+    public var isReadOnly = false
 
     public init() {}
 }
@@ -80,6 +84,7 @@ extension FleetStore {
         (overview.discardedJobs, overview.workers) = (try number("discarded_jobs"), try number("workers"))
         (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
         (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
+        (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
         for row in try await pool.execute(SQL.pullOverview, [.int64(Int64(FleetOverview.countMax))]) {
             overview.pulled[try row.get("name", as: String.self)] = try FleetOverview.Pulled(
                 offered: row.get("offered"), running: row.get("running"), workers: row.get("workers"),

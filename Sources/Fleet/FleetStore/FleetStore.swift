@@ -229,6 +229,7 @@ enum SQL {
     static let dependencyCycles = statement("dependency-cycles", EmbeddedText.dependency_cycles_sql)
     static let dependencyOpen = statement("dependency-open", EmbeddedText.dependency_open_sql)
     static let makeWait = statement("make-wait", EmbeddedText.make_wait_sql)
+    static let withdrawDependents = statement("withdraw-dependents", EmbeddedText.withdraw_dependents_sql)
     static let hasDependencies = statement("has-dependencies", EmbeddedText.has_dependencies_sql)
     static let fanOut = statement("fan-out", EmbeddedText.fan_out_sql)
     static let upstreamResults = statement("upstream-results", EmbeddedText.upstream_results_sql)

@@ -52,6 +52,8 @@ public enum ScheduleAnswer: Sendable, Equatable {
     case conflict
     /// The job would wait for itself, so it was not added.
     case cycle
+    /// It was not added, because it waits for a job of the same batch that was not added. If that one is no conflict, ask again.
+    case upstreamNotAdded
 }
 
 extension FleetStore {
@@ -224,15 +226,18 @@ extension FleetStore {
             first[request.job.identity] = index
         }
         let unique = first.values.sorted().map { requests[$0] }
-        var cycles: Set<JobIdentity> = []
-        var made = try await write(unique, &cycles)
-        let known = unique.filter { !made.contains($0.job.identity) }
-        if try await freeKeys(of: known.map(\.job.identity)) > 0 { made.formUnion(try await write(known, &cycles)) }
+        var undone: [JobIdentity: ScheduleAnswer] = [:]
+        var made = try await write(unique, &undone)
+        let known = unique.map(\.job.identity).filter { !made.contains($0) && undone[$0] == nil }
+        if try await freeKeys(of: known) > 0 {
+            undone = [:]
+            made.formUnion(try await write(unique.filter { !made.contains($0.job.identity) }, &undone))
+        }
         let isMade = requests.enumerated().map { index, request in
             made.contains(request.job.identity) && first[request.job.identity] == index
         }
-        let taken = requests.indices.filter { !isMade[$0] }
-        var answers = [ScheduleAnswer](repeating: .scheduled, count: requests.count)
+        let taken = requests.indices.filter { !isMade[$0] && undone[requests[$0].job.identity] == nil }
+        var answers = requests.map { undone[$0.job.identity] ?? .scheduled }
         for (index, answer) in zip(taken, try await compare(taken.map { requests[$0] })) {
             answers[index] = answer ?? .conflict
         }
@@ -243,22 +248,30 @@ extension FleetStore {
                 SQL.hasDependencies, Self.dependencyArguments(repeats.map { requests[$0] }))
             for (index, row) in zip(repeats, rows) where try !row.get(0, as: Bool.self) { answers[index] = .conflict }
         }
-        for index in requests.indices where cycles.contains(requests[index].job.identity) { answers[index] = .cycle }
         return answers
     }
 
-    /// - Parameter cycles: gets the jobs that were deleted again because they would wait for themselves.
-    /// - Returns: the jobs whose keys were free.
-    private func write(_ requests: [ScheduleRequest], _ cycles: inout Set<JobIdentity>) async throws -> Set<JobIdentity>
-    {
+    /// - Parameter undone: gets the jobs that were deleted again in the same transaction, and why.
+    /// - Returns: the jobs that were added.
+    private func write(
+        _ requests: [ScheduleRequest], _ undone: inout [JobIdentity: ScheduleAnswer]
+    ) async throws -> Set<JobIdentity> {
         var statements = [(SQL.schedule, Self.scheduleArguments(requests))]
         let waiting = requests.filter { !$0.after.isEmpty }
         if !waiting.isEmpty { statements.append((SQL.makeWait, Self.dependencyArguments(waiting))) }
+        let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
+        let upstream = requests.map(\.job.identity).filter(named.contains)
+        if !upstream.isEmpty {
+            statements.append(
+                (SQL.withdrawDependents, [.textArray(upstream.map(\.subsystem)), .textArray(upstream.map(\.key))]))
+        }
         let jobs = try await pool.pipeline(statements).map { rows in
             try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }
         }
-        cycles.formUnion(jobs.dropFirst().joined())
-        return Set(jobs[0])
+        for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {
+            for job in deleted { undone[job] = answer }
+        }
+        return Set(jobs[0]).subtracting(undone.keys)
     }
 
     /// Compares these jobs with the stored ones, without writing anything: duplicate, conflict, or nil if the key is free. A key

@@ -126,6 +126,7 @@ public final class Worker: Service {
             })
         consumerCheck = ConsumerCheck(amqp)
         var database = configuration.database
+        database.retriesFirstLogin = true
         database.closeTimeout = Self.closeLimit
         // Give up early: while a request waits for a connection, so do its messages, which other workers could run.
         database.acquireTimeout = min(database.acquireTimeout, configuration.lease / Lease.renewals)

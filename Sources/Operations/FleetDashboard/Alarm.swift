@@ -49,7 +49,9 @@ struct AlarmRules {
 
     /// All alarms, the most severe first.
     var alarms: [Alarm] {
-        let all = [servers, leadership, workers, queues, pullWorkers, jobs, schedules, notices].joined()
+        // Without a writable database, processes that run look absent or dead.
+        let processes = readOnly.map { [$0] } ?? Array([leadership, workers, queues, pullWorkers].joined())
+        let all = [servers, processes, jobs, schedules, notices].joined()
         return Alarm.Level.allCases.flatMap { level in all.filter { $0.level == level } }
     }
 
@@ -94,6 +96,21 @@ struct AlarmRules {
                     "raise max_connections, or lower database.pool_size"))
         }
         return alarms
+    }
+
+    private var readOnly: Alarm? {
+        guard let overview = snapshot.ledger.content?.overview else { return nil }
+        if overview.isStandby {
+            return Alarm(
+                .bad,
+                "The database is a read-only standby: its data can be old, and it cannot tell which processes run.",
+                "set database.url (GAIA_DATABASE_URL) to the primary, or to all hosts with target_session_attrs=read-write; "
+                    + "if the primary is lost, promote a standby")
+        }
+        guard overview.isReadOnly else { return nil }
+        return Alarm(
+            .bad, "The database is read-only: new connections of workers and dispatchers cannot write.",
+            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary")
     }
 
     // MARK: Dispatchers

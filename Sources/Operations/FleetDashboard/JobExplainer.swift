@@ -1,7 +1,6 @@
 import FleetBroker
 import FleetModel
 import FleetStore
-import FoundationEssentials
 
 /// The state of a job and the reason for it.
 package struct JobExplanation: Encodable, Sendable {
@@ -77,6 +76,11 @@ package struct JobExplainer: Sendable {
                 "indeterminate",
                 "Its worker died while it ran, and it is not safe to retry: \(lastError(record)). "
                     + "Find out whether it took effect, then: gaia job resolve \(record.identity)"
+            )
+        case _ where try await store.overview().isStandby:
+            return (
+                "standby",
+                "Its state is \(job.state.rawValue) on a read-only standby, which cannot tell why. Connect to the primary."
             )
         case .running: return running(record, job)
         case .scheduled where job.waitsForJobs: return try await upstream(of: record.identity)
@@ -265,7 +269,7 @@ package struct JobExplainer: Sendable {
             let code = error["code"].map { $0 == kind ? "" : " \($0)" } ?? ""
             events.append(
                 JobExplanation.Event(
-                    at: Self.utc(error["at"] ?? ""),
+                    at: error["at"] ?? "",
                     what: "\(subject)\(code): \(error["message"] ?? "")"))
         }
         if let at = job.claimedAt { events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))")) }
@@ -281,14 +285,6 @@ package struct JobExplainer: Sendable {
             events.append(JobExplanation.Event(at: at, what: job.isLate ? "deadline passed" : "deadline"))
         }
         return events.sorted { $0.at < $1.at }
-    }
-
-    /// The time of an error in the form of all other times. The database has written it in its own time zone.
-    static func utc(_ time: String) -> String {
-        let style = Date.ISO8601FormatStyle(timeZoneSeparator: .colon)
-        guard let date = try? style.parse("\(time.prefix(19))\(time.suffix(6))") else { return time }
-        let fraction = "\(time.dropFirst(20).dropLast(6))000000"
-        return "\(style.format(date).prefix(19)).\(fraction.prefix(6))Z"
     }
 
     package static func queueName(_ subsystem: String, _ isUrgent: Bool) -> String {

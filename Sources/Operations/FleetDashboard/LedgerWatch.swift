@@ -25,6 +25,7 @@ struct LedgerWatch: Sendable {
     private func watch(_ tell: @escaping @Sendable (Result<LedgerSnapshot, WatchFault>) -> Void) async throws {
         var database = database
         database.poolSize = 1
+        database.acceptsReadOnlyPrimary = true
         // Compiling a statement takes longer than running it.
         database.sessionSettings["jit"] = "off"
         database.acquireTimeout = Self.timeout
@@ -61,7 +62,7 @@ struct LedgerWatch: Sendable {
             subsystems: try await store.knownTypes().subsystems)
         if readsSessions { snapshot.sessions = try await store.sessions(atMost: FleetStore.workersMax) }
         // Ask the workers for new reports before the next poll.
-        try await store.askForReports()
+        if !snapshot.overview.isStandby { try await store.askForReports() }
         return snapshot
     }
 }

@@ -84,6 +84,13 @@ enum DatabaseChecks {
                     .synchronousCommitOff, "role \(role.name)", "synchronous_commit is off for this role.",
                     remedy: "run alter role \(role.name) reset synchronous_commit, and the same with in database NAME"))
         }
+        for standby in database.standbys where standby.isSynchronous == false {
+            findings.append(
+                Finding(
+                    .standbyAsynchronous, "standby \(standby.name)", "Commits do not wait for this standby.",
+                    remedy: "name it in synchronous_standby_names and keep synchronous_commit = on, or never promote it"
+                ))
+        }
         return findings
     }
 
@@ -105,7 +112,7 @@ enum DatabaseChecks {
         if let age = server.oldestTransaction, age > thresholds.transactionAgeMax {
             findings.append(
                 Finding(
-                    .transactionOld, "database", "A transaction has been open for \(Int(age.inSeconds)) s.",
+                    .transactionOld, "database", "A transaction has been open for \(age).",
                     remedy:
                         "find it: select pid, usename, query from pg_stat_activity order by xact_start; end it, and set "
                         + "idle_in_transaction_session_timeout"))
@@ -114,7 +121,7 @@ enum DatabaseChecks {
             findings.append(
                 Finding(
                     .keepaliveSlow, "database",
-                    "If a machine disappears, its sessions end only after \(Int(time.inSeconds)) s.",
+                    "If a machine disappears, its sessions end only after \(time).",
                     remedy: "set tcp_keepalives_idle = 15, tcp_keepalives_interval = 5 and tcp_keepalives_count = 3 in "
                         + "postgresql.conf and reload; this applies to new connections"))
         }

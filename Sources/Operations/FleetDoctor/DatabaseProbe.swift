@@ -12,7 +12,7 @@ struct DatabaseProbe: Sendable {
         var readOnly = configuration
         readOnly.poolSize = 1
         readOnly.applicationName = "gaia doctor"
-        readOnly.sessionSettings["default_transaction_read_only"] = "on"
+        readOnly.acceptsReadOnlyPrimary = true
         readOnly.sessionSettings["jit"] = "off"
         // Fail soon, because somebody is waiting at the terminal.
         readOnly.acquireTimeout = min(readOnly.acquireTimeout, .seconds(10))
@@ -37,14 +37,20 @@ struct DatabaseProbe: Sendable {
 
     private func read(_ pool: PostgresPool, _ notChecked: inout [String]) async throws -> DatabaseState {
         let store = FleetStore(pool: pool)
-        // Do this first: it opens the connection, so that the next query measures the clock without connecting.
+        // Not at login: libpq would take the server for a standby. This also opens the connection before the clock is measured.
+        try await pool.execute(SQL.readOnly)
         let schema = try await store.schemaStatus()
         var state = DatabaseState(
             target: configuration.target, server: try await readServer(pool, &notChecked), schema: schema)
+        state.standbys = try await readStandbys(pool, &notChecked)
         if case .behind(version: 0, _) = schema { return state }
         state.roles = try await readRoles(pool)
         if case .behind = schema { return state }
-        state.fleet = try await readFleet(pool, store)
+        if state.server.isStandby {
+            notChecked.append("workers and dispatchers: a standby cannot tell which of them run")
+        } else {
+            state.fleet = try await readFleet(pool, store)
+        }
         return state
     }
 
@@ -71,6 +77,19 @@ struct DatabaseProbe: Sendable {
             vanishedAfter: try row.get("vanished_s", as: Double?.self).map { .seconds($0) },
             isRemote: try row.get("remote"), isEncrypted: try row.get("encrypted"),
             clockAhead: ClockReading(shown: clock...clock, asked: asked, answered: answered).ahead)
+    }
+
+    private func readStandbys(_ pool: PostgresPool, _ notChecked: inout [String]) async throws -> [DatabaseState
+        .Standby]
+    {
+        let standbys = try await pool.execute(SQL.standbys).map {
+            DatabaseState.Standby(name: try $0.get("name"), isSynchronous: try $0.get("synchronous"))
+        }
+        if standbys.contains(where: { $0.isSynchronous == nil }) {
+            notChecked.append(
+                "which standbys are synchronous: to check it, grant pg_read_all_stats or use the role gaia_monitor")
+        }
+        return standbys
     }
 
     private func readRoles(_ pool: PostgresPool) async throws -> [DatabaseState.Role] {
@@ -110,6 +129,8 @@ struct DatabaseProbe: Sendable {
 /// The SQL statements. Each has its own file.
 private enum SQL {
     static let server = statement("server", EmbeddedText.server_sql)
+    static let readOnly = statement("read-only", EmbeddedText.read_only_sql)
+    static let standbys = statement("standbys", EmbeddedText.standbys_sql)
     static let roles = statement("roles", EmbeddedText.roles_sql)
     static let overdue = statement("overdue", EmbeddedText.overdue_sql)
 

@@ -8,7 +8,8 @@ struct DatabaseState: Sendable {
     var schema: SchemaStatus
     /// The roles of workers, dispatchers and monitors. Empty without a schema.
     var roles: [Role] = []
-    /// Nil without a current schema.
+    var standbys: [Standby] = []
+    /// Nil without a current schema, and on a standby.
     var fleet: Fleet?
 
     struct Server: Sendable {
@@ -34,6 +35,12 @@ struct DatabaseState: Sendable {
         var isEncrypted = false
         /// How far its clock is ahead of this machine's clock.
         var clockAhead: Duration = .zero
+    }
+
+    struct Standby: Sendable {
+        var name: String
+        /// Whether commits wait for it. Nil if this role cannot see that.
+        var isSynchronous: Bool?
     }
 
     struct Usage: Sendable {

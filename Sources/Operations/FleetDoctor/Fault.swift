@@ -59,6 +59,7 @@ public enum Fault: String, Sendable, CaseIterable {
     case fsyncOff = "fsync-off"
     case fullPageWritesOff = "full-page-writes-off"
     case synchronousCommitOff = "synchronous-commit-off"
+    case standbyAsynchronous = "standby-asynchronous"
     case autovacuumOff = "autovacuum-off"
     case connectionsNearLimit = "connections-near-limit"
     case transactionOld = "transaction-old"
@@ -154,6 +155,11 @@ public enum Fault: String, Sendable, CaseIterable {
             (.error, "full_page_writes is off: if the machine crashes, pages of the ledger can be corrupted.")
         case .synchronousCommitOff:
             (.error, "synchronous_commit is off: a crash can lose the result of a finished job, which then runs again.")
+        case .standbyAsynchronous:
+            (
+                .warning,
+                "A standby is asynchronous: if it is promoted, the last commits are lost and finished jobs run again."
+            )
         case .autovacuumOff: (.warning, "autovacuum is off: the ledger grows without limit.")
         case .connectionsNearLimit: (.warning, "The database is close to its connection limit.")
         case .transactionOld:

@@ -36,7 +36,7 @@ enum FleetChecks {
         let stuck = fleet.stuck.filter { !Pauses(fleet.pauses).isPaused(subsystem: $0.subsystem) }.map {
             Finding(
                 .offersStuck, "subsystem \($0.subsystem)",
-                "Jobs have waited for up to \(Int($0.oldest.inSeconds)) s, but \($0.reason).",
+                "Jobs have waited for up to \($0.oldest), but \($0.reason).",
                 remedy: "start \(fleet.webs.isEmpty ? "gaia web and " : "")such a worker; see gaia session list")
         }
         let asking = fleet.asking.map {
@@ -117,7 +117,7 @@ enum FleetChecks {
         return [
             Finding(
                 .scheduledOverdue, "scheduled jobs",
-                "\(fleet.overdue) deliveries are overdue, the first by \(Int(fleet.overdueFor.inSeconds)) s.",
+                "\(fleet.overdue) deliveries are overdue, the first by \(fleet.overdueFor).",
                 remedy: "check the leader's log, and whether a queue is full or the broker blocks publishers")
         ]
     }

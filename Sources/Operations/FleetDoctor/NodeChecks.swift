@@ -103,7 +103,7 @@ enum NodeChecks {
             worst[fault] = (
                 Finding(
                     fault, "broker",
-                    "The consumer timeout is \(seconds(limit)), but a job of \(subsystem) can run for \(seconds(longest)).",
+                    "The consumer timeout is \(limit), but a job of \(subsystem) can run for \(longest).",
                     remedy: "set consumer_timeout = \(needed) or more in rabbitmq.conf"),
                 longest
             )
@@ -126,8 +126,6 @@ enum NodeChecks {
         let own = deployment.broker?.queues["gaia.jobs.\(subsystem)"]?.traits?.least("consumer-timeout")
         return own.map { .after(.milliseconds(Int($0))) } ?? server.consumerTimeout
     }
-
-    private static func seconds(_ duration: Duration) -> String { "\(Int(duration.inSeconds.rounded())) s" }
 
     private static func megabytes(_ bytes: Double) -> String { "\(Int((bytes / 1e6).rounded())) MB" }
 }

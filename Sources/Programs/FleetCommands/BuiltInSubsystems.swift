@@ -237,6 +237,7 @@ extension FleetConfiguration {
     fileprivate func handlerPool() throws -> OnDemand<PostgresPool> {
         var configuration = FleetStore.keyed(try database("gaia handlers"))
         configuration.poolSize = 2
+        configuration.retriesFirstLogin = true
         configuration.waitsAfterCancellation = false
         // A worker that hangs must not keep its locks.
         configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"

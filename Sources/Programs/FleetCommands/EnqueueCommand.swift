@@ -145,24 +145,44 @@ struct EnqueueCommand: AsyncParsableCommand {
     /// The number of lines that are published in one batch.
     private static let chunk = 1_000
 
+    /// The jobs that the lines of a file wait for. Nil for a pipe, which can be read only once.
+    private func upstreamJobs(_ handle: FileHandle) throws -> Set<JobIdentity>? {
+        guard let start = try? handle.offset() else { return nil }
+        var jobs: Set<JobIdentity> = []
+        var lines = LineReader(handle)
+        while let line = try lines.next() {
+            // Invalid lines are reported when the file is read again.
+            guard let document = try? JobDocument(line.bytes) else { continue }
+            jobs.formUnion(document.after.compactMap { JobIdentity($0.job) })
+        }
+        try handle.seek(toOffset: start)
+        return jobs
+    }
+
     private func many(_ path: String, _ session: EnqueueSession) async throws -> Bool {
         guard let handle = path == "-" ? FileHandle.standardInput : FileHandle(forReadingAtPath: path) else {
             throw ProcessFailure(.usage, "the file \(path) cannot be read")
         }
         let size = path == "-" ? 0 : Int((try? handle.seekToEnd()) ?? 0)
-        if path != "-" { try handle.seek(toOffset: 0) }
+        if path != "-", size > 0 { try handle.seek(toOffset: 0) }
+        let upstream = try upstreamJobs(handle)
         var lines = LineReader(handle)
         var counts: [String: Int] = [:]
         var isComplete = true
         var documents: [(number: Int, document: JobDocument)] = []
+        // The jobs that wait or are waited for. They are sent last and together, so that a refusal reaches all of them.
+        var workflows: [(number: Int, document: JobDocument)] = []
+        var (invalid, refused): ([InvalidJobDocument], [JobIdentity]) = ([], [])
         func flush() async throws {
             let start = ContinuousClock.now
-            let outcomes = try await session.withFreshDeadline.enqueue(documents.map(\.document))
+            let outcomes = try await session.withFreshDeadline.enqueue(
+                documents.map(\.document), invalid: invalid, refused: refused)
             defer { documents = [] }
-            for ((number, _), outcome) in zip(documents, outcomes) {
+            for ((number, document), outcome) in zip(documents, outcomes) {
                 counts[outcome.status, default: 0] += 1
                 if !outcome.isSafe {
                     isComplete = false
+                    if upstream == nil, document.cron == nil { refused.append(document.job.identity) }
                     Terminal.error("line \(number): \(outcome.status): \(outcome.message ?? "")")
                 }
             }
@@ -183,14 +203,20 @@ struct EnqueueCommand: AsyncParsableCommand {
             if line.bytes.allSatisfy({ $0 == 0x20 || $0 == 0x09 || $0 == 0x0D }) { continue }
             do {
                 let document = try JobDocument(line.bytes).with { $0.producer = $0.producer ?? "gaia enqueue" }
-                documents.append((line.number, document))
+                if let upstream, !document.after.isEmpty || upstream.contains(document.job.identity) {
+                    workflows.append((line.number, document))
+                } else {
+                    documents.append((line.number, document))
+                }
             } catch {
+                if error.key != nil { invalid.append(error) }
                 isComplete = false
                 counts["invalid", default: 0] += 1
                 Terminal.error("line \(line.number): invalid: \(error)")
             }
             if documents.count == Self.chunk { try await flush() }
         }
+        documents += workflows
         try await flush()
         Progress.shared.clear()
         if json {

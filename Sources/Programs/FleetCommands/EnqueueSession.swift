@@ -56,16 +56,25 @@ package struct EnqueueSession: Sendable {
         try await transport.use { try await body(self) }
     }
 
-    func enqueue(_ documents: [JobDocument], withResults: Bool = false) async throws -> [EnqueueReport] {
-        let refusals = try await refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
-        func refusal(_ document: JobDocument) -> UnknownJobType? {
-            document.isImmediate ? refusals[document.job.type] : nil
-        }
-        let accepted = documents.filter { refusal($0) == nil }
+    /// Enqueues jobs as one request: a job is refused if it waits for one that is refused.
+    ///
+    /// - Parameters:
+    ///   - invalid: the jobs of the request that could not be read.
+    ///   - refused: jobs of the request that were refused before this call.
+    func enqueue(
+        _ documents: [JobDocument], invalid: [InvalidJobDocument] = [], refused: [JobIdentity] = [],
+        withResults: Bool = false
+    ) async throws -> [EnqueueReport] {
+        let unknown = try await refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
+        var messages = documents.map { $0.isImmediate ? unknown[$0.job.type]?.description : nil }
+        var dependencies = RequestDependencies(documents)
+        var refusals = invalid.flatMap { dependencies.refuseDependents(of: $0) }
+        refusals += refused.flatMap { dependencies.refuseDependents(of: $0) }
+        for line in messages.indices where messages[line] != nil { refusals += dependencies.refuseDependents(of: line) }
+        for refusal in refusals { messages[refusal.line] = refusal.message }
+        let accepted = zip(documents, messages).filter { $1 == nil }.map(\.0)
         var reports = try await transport.enqueue(accepted, withResults: withResults, within: left)[...]
-        return documents.map { document in
-            refusal(document).map { EnqueueReport(status: "invalid", message: "\($0)") } ?? reports.removeFirst()
-        }
+        return messages.map { $0.map { EnqueueReport(status: "invalid", message: $0) } ?? reports.removeFirst() }
     }
 
     /// Types that no worker handles. For scheduled jobs, the dispatcher checks this.

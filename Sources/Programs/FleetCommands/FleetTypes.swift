@@ -55,7 +55,9 @@ extension FleetConfiguration {
     ) async throws(LedgerUnavailable) -> Value {
         do {
             // A dedicated connection fails at once. A statement would wait until the pool has a connection.
-            let probe = PostgresDedicated(configuration: try database(name), logger: logger)
+            var configuration = try database(name)
+            configuration.acceptsReadOnlyPrimary = true
+            let probe = PostgresDedicated(configuration: configuration, logger: logger)
             _ = try await probe.connect()
             await probe.close()
             return try await withStore(name) { store in

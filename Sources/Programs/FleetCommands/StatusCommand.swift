@@ -86,6 +86,8 @@ struct FleetStatus: Encodable {
     /// The subsystems that pull workers serve.
     let pull: [String: FleetOverview.Pulled]
     let leader: Leader?
+    /// Whether the database is a standby, which cannot tell if there is a leader. Then `leader` is nil.
+    let standby: Bool
     /// Paused types and subsystems, or the whole fleet.
     let pauses: [String]
     let scheduled: Int
@@ -148,7 +150,10 @@ struct FleetStatus: Encodable {
                 leaseMilliseconds: $0.leaseMilliseconds)
         }
         pull = overview.pulled
-        leader = leading.map { Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads) }
+        standby = overview.isStandby
+        leader = (standby ? nil : leading).map {
+            Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
+        }
         pauses = pauseRecords.map { Pauses.text($0.scope) }
         scheduled = leading?.scheduledJobs ?? 0
         overdue = leading?.overdue ?? 0
@@ -238,7 +243,7 @@ struct FleetStatus: Encodable {
         if let leader, leader.leads {
             parts.append("leader: \(leader.name), term \(leader.term), since \(leader.since)")
         } else {
-            parts.append("leader: none")
+            parts.append(standby ? "leader: unknown on a standby" : "leader: none")
         }
         parts.append("scheduled jobs: \(scheduled), \(overdue) of them due now")
         if waiting > 0 { parts.append("jobs that wait for other jobs: \(waiting), \(blocked) of them blocked") }

@@ -30,6 +30,7 @@ extension FleetConfiguration {
     ) async throws -> Value {
         var configuration = try database(applicationName)
         configuration.poolSize = connections
+        configuration.acceptsReadOnlyPrimary = true
         // Compiling a statement takes longer than a command runs.
         configuration.sessionSettings.merge(["jit": "off"]) { given, _ in given }
         if let statementTimeout { configuration.statementTimeout = statementTimeout }

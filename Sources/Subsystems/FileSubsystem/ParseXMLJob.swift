@@ -59,7 +59,7 @@ public struct ParseXMLOutput: Codable, Sendable {
     public struct Finding: Codable, Sendable {
         /// The element's name, or `@` and the attribute's name.
         public let name: String
-        /// The attribute's value, or the text of the element and its descendants (for `text()`, only the element's own text).
+        /// The attribute's value, the text of the element and its descendants, or one text node.
         public let text: String
         public let attributes: [String: String]?
         public let xml: String?

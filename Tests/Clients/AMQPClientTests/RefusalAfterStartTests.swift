@@ -62,6 +62,24 @@ import Testing
         }
     }
 
+    @Test func `a login that was checked before is retried if the user has lost access to the virtual host`()
+        async throws
+    {
+        try await SharedBroker.withVirtualHost { configuration in
+            try await SharedBroker.withUser(configuration, configure: ".*", write: ".*", read: ".*") { user in
+                try await SharedBroker.ask("DELETE", "/api/permissions/\(user.virtualHost)/\(user.user)")
+                var checked = user
+                checked.retriesFirstLogin = true
+                let events = EventLog()
+                try await withPublisher(checked, topology: topology, events: events) { publisher in
+                    #expect(try await events.has(isRefused(.accessRefused)))
+                    try await SharedBroker.makeUser(user, configure: ".*", write: ".*", read: ".*")
+                    #expect(await publisher.publish([message("q", "after")]) == [.confirmed])
+                }
+            }
+        }
+    }
+
     @Test func `consumer and publisher continue after their virtual host was missing for a while`() async throws {
         try await survive(.virtualHostNotFound) {
             try await SharedBroker.ask("DELETE", "/api/vhosts/\($0.virtualHost)")

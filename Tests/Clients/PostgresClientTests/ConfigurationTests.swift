@@ -21,6 +21,12 @@ struct ConfigurationTests {
         }
     }
 
+    @Test("connect_timeout in the URL is the time limit for each host")
+    func connectTimeout() throws {
+        #expect(try PostgresConfiguration(url: "postgres://host/db?connect_timeout=17").connectTimeout == .seconds(17))
+        #expect(throws: PostgresError.self) { try PostgresConfiguration(url: "postgres://host/db?connect_timeout=0") }
+    }
+
     @Test("Descriptions, mirrors and dumps of a configuration do not show the password")
     func secrecy() throws {
         let configuration = try PostgresConfiguration(

@@ -31,6 +31,35 @@ struct OutageTests {
         return try #require(result)
     }
 
+    @Test("A listener, and a pool whose login was checked, retry a first login that is refused")
+    func refusedLogin() async throws {
+        try await withServer { server, address in
+            let name = "later_\(UUID().uuidString.prefix(8).lowercased())"
+            let later = url(address, database: name)
+            @Sendable func refusals() throws -> Int {
+                try String(contentsOfFile: server.logFile, encoding: .utf8).ranges(of: "\"\(name)\" does not exist")
+                    .count
+            }
+            let listener = PostgresListener(
+                configuration: try PostgresConfiguration(url: later), channels: ["jobs"], logger: quietLogger())
+            async let listening: Void = listener.run()
+            try await eventually("the listener tries again") { try refusals() >= 2 }
+            _ = try await server.createDatabase(name)
+            var heard = listener.notifications.makeAsyncIterator()
+            #expect(await heard.next() == .reconnected)
+            await listener.close()
+            try await listening
+
+            try await server.dropDatabase(name)
+            let before = try refusals()
+            try await withPool(later, size: 1, { $0.retriesFirstLogin = true }) { pool in
+                try await eventually("the pool tries again") { try refusals() >= before + 2 }
+                _ = try await server.createDatabase(name)
+                try await pool.execute(sql("select 1"))
+            }
+        }
+    }
+
     @Test("The pool, a listener and prepared statements recover from a restart and an immediate shutdown of the server")
     func restart() async throws {
         try await withServer { server, url in

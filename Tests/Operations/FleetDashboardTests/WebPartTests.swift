@@ -13,12 +13,6 @@ struct WebPartTests {
         #expect(address("/job", ["id": "a/b +&#é", "empty": ""]) == "/job?id=a/b%20%2B%26%23%C3%A9")
     }
 
-    @Test("The timeline is in UTC, whatever time zone the database has")
-    func utc() {
-        #expect(JobExplainer.utc("2026-01-01T00:30:00.12+05:30") == "2025-12-31T19:00:00.120000Z")
-        #expect(JobExplainer.utc("2026-01-01T00:30:00+00:00") == "2026-01-01T00:30:00.000000Z")
-    }
-
     @Test("A table stops at its size, and counts the other rows")
     func table() {
         let text = HTML.table(["Name"], Array(1...2_000), bytesMax: 1) { ["\($0)"] }.text

@@ -70,6 +70,7 @@ struct SnapshotTests {
         },
         .database(.programUserShared) { $0.fleet?.workers[0].notices = ["api is slow", SubsystemNotice.sharedUser] },
         .database(.databaseVersion) { $0.server.version = 140_009 },
+        .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
         .database(.databaseStandby) { $0.server.isStandby = true },
         .database(.databaseEncoding) { $0.server.encoding = "SQL_ASCII" },
         .database(.connectionsNearLimit) { $0.server.connections = .init(used: 81, limit: 100) },

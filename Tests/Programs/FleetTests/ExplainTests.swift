@@ -12,6 +12,25 @@ import Testing
 /// Every answer of `gaia job explain`, each in a real situation.
 @Suite("Explaining a job", .timeLimit(.minutes(10)))
 struct ExplainTests {
+    @Test("All times of a job have one form, whatever time zone the session had that wrote them")
+    func times() async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
+            try await fleet.store.pool.script(
+                """
+                begin; set local timezone = 'Asia/Kolkata';
+                select gaia.enqueue('gaia.noop.v1', '{}', 'one', delay => '1 hour'); select gaia.cancel('gaia', 'one'); commit
+                """)
+            for command in [["show"], ["show", "--json"], ["explain"]] {
+                let output = try await Program.run(
+                    try Program.gaia, ["job"] + command + ["one"], environment: fleet.place.environment
+                ).output
+                let times = output.matches(of: /\d{4}-\d\d-\d\d[T ][\d:.+Z-]+/).map(\.output)
+                #expect(times.count >= 3, "\(output)")
+                #expect(times.allSatisfy { $0.wholeMatch(of: /.{10}T\d\d:\d\d:\d\d\.\d{6}Z/) != nil }, "\(output)")
+            }
+        }
+    }
+
     private struct Explanation: Decodable {
         struct TimelineEntry: Decodable { let at, what: String }
         let job, cause, sentence: String

@@ -50,7 +50,8 @@ struct XMLReaderTests {
             ("//book[@lang][2]", ["Two"]), ("//book[2][@lang='de']", []),
             ("//book[@year][@lang='de']", ["Ein Buch & mehr"]),
             ("/library/shelf/@id", ["a", "b"]), ("//book/@*", ["de", "1999", "en", "de"]), ("/library/@x:note", ["n"]),
-            ("/library/shelf/book/text()", ["Ein  & mehr", "Two", "Three<3>"]), ("//book/*", ["Buch"]), ("/book", []),
+            ("/library/shelf/book/text()", ["Ein ", " & mehr", "Two", "Three<3>"]), ("//book/*", ["Buch"]),
+            ("/book", []),
             ("//box//book", ["Four"]), ("//*//*[@lang=\"en\"]", ["Two"]),
         ])
     func found(_ path: String, _ expected: [String]) throws {
@@ -71,6 +72,34 @@ struct XMLReaderTests {
         #expect(
             try Self.read("/a", in: Array(tricky.utf8), markup: true).findings.first?.xml
                 == "<a b=\"&lt;&quot;&#10;\">&gt;&amp;</a>")
+    }
+
+    @Test(
+        "Text nodes end at elements, comments and processing instructions, and come in document order",
+        arguments: [
+            ("/a/text()", ["one", "two", "3&<4", "six"]), ("//*/text()", ["one", "two", "3&<4", "five", "six"]),
+            ("/a/c/text()", []), ("/a", ["onetwo3&<4fivesix"]),
+        ])
+    func textNodes(_ path: String, _ expected: [String]) throws {
+        let text = "<!--x--><a>one<!--x-->two<?x y?><!--x-->3&amp;<![CDATA[<]]>4<b>five</b>six<c><![CDATA[]]></c></a>"
+        for pieces in [1, 1_000] {
+            #expect(try Self.texts(path, in: text, pieces: pieces) == expected)
+            let page = try Self.read(path, in: Array(text.utf8), pieces: pieces, limit: 1, skip: 2, readsToEnd: false)
+            #expect(page.findings.map(\.text) == Array(expected.dropFirst(2).prefix(1)))
+        }
+    }
+
+    @Test(
+        "Names are compared as written, a star stands for a prefix or a local name, and xmlns is not an attribute",
+        arguments: [
+            ("//b", ["1", "4"]), ("//p:b", ["2"]), ("//*:b", ["1", "2", "3", "4"]), ("//p:*", ["2", "5"]),
+            ("/a/@*", ["6", "7"]), ("/a/@*:id", ["6", "7"]), ("/a/@p:*", ["7"]), ("//b[@xmlns]", []),
+        ])
+    func namespaces(_ path: String, _ expected: [String]) throws {
+        let text = """
+            <a xmlns:p="u" xmlns:pp="u" id="6" p:id="7"><b>1</b><p:b>2</p:b><pp:b>3</pp:b><b xmlns="u">4</b><p:bb>5</p:bb></a>
+            """
+        #expect(try Self.texts(path, in: text) == expected)
     }
 
     @Test("It returns nested matches, each complete")

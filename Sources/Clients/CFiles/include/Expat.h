@@ -16,6 +16,8 @@ struct gaia_xml_handlers {
         void *_Nonnull user, const char *_Nonnull name, const char *_Nullable const *_Nonnull attributes);
     void (*_Nonnull end)(void *_Nonnull user, const char *_Nonnull name);
     void (*_Nonnull text)(void *_Nonnull user, const char *_Nonnull bytes, size_t count);
+    /// A comment or a processing instruction.
+    void (*_Nonnull other)(void *_Nonnull user);
 };
 
 /// Why parsing stopped.

@@ -38,6 +38,7 @@ final class LiveStream: Sendable {
     init(_ configuration: HTTPConfiguration, publisher: AMQPPublisher, logger: Logger) {
         var amqp = configuration.amqp
         amqp.connectionName = "\(configuration.name) live"
+        amqp.retriesFirstLogin = true
         amqp.maxBodyBytes = LiveSettings.eventBytesMax
         (self.amqp, self.publisher, self.logger) = (amqp, publisher, logger)
         // Each page has its own connection. Do not log them all.

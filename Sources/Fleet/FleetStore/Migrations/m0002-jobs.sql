@@ -189,6 +189,10 @@ for each row when (new.deadline is not null and new.deadline_at is null and new.
 execute function gaia.start_deadline();
 revoke execute on function gaia.start_deadline from public;
 
+-- A time inside a JSON document, in the form of all other times. PostgreSQL would write it in the session's time zone.
+create function gaia.time_text(moment timestamptz) returns text
+language sql stable as $$ select to_char(moment at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"') $$;
+
 -- Adds an error to a job's errors. Of more than 50 it keeps the first 49 and the last: some jobs fail without end, such as one
 -- that is throttled every minute, and each update copies them all.
 create function gaia.with_error(errors jsonb, error jsonb) returns jsonb
@@ -217,7 +221,7 @@ language sql stable as $$
             else 'its worker was lost while it ran' end,
         'attempt', the_attempt,
         'worker', coalesce((select w.name from gaia.worker w where w.id = lost_worker), ''),
-        'at', now())
+        'at', gaia.time_text(now()))
 $$;
 
 -- Whether a worker has begun another epoch after this one.

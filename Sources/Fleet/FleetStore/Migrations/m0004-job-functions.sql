@@ -133,7 +133,7 @@ begin
     update gaia.job
     set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'cancelled', 'code', 'cancelled', 'message',
-            left(the_reason, 500), 'attempt', attempt, 'worker', '', 'at', now()))
+            left(the_reason, 500), 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
     where subsystem = the_subsystem and key = the_key;
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
     on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
@@ -165,7 +165,7 @@ begin
         payload_hash = sha256(convert_to(coalesce(the_payload, payload), 'UTF8')),
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'replayed', 'code', 'replayed', 'message',
             'run again by an operator' || case when the_payload is null then '' else ', with another payload' end,
-            'attempt', attempt, 'worker', '', 'at', now()))
+            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
     where subsystem = the_subsystem and key = the_key;
     delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
     -- An old request to cancel the job would end it again.
@@ -209,7 +209,7 @@ begin
         deadline_at = case when decision <> 'retry' then deadline_at end,
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message',
             left('resolved by an operator: ' || decision || coalesce(', ' || nullif(the_reason, ''), ''), 500),
-            'attempt', attempt, 'worker', '', 'at', now()))
+            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
     where subsystem = the_subsystem and key = the_key;
     if decision = 'retry' then
         -- An old request to cancel the job would end it again.

@@ -19,7 +19,7 @@ begin
     update gaia.job
     set state = 'discarded', token = token + 1, finished_at = now(),
         errors = gaia.with_error(errors, jsonb_build_object(
-            'kind', 'permanent', 'code', code, 'message', message, 'attempt', attempt, 'worker', '', 'at', now()))
+            'kind', 'permanent', 'code', code, 'message', message, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
     where subsystem = the_subsystem and key = the_key;
     perform gaia.publish_now(the_subsystem, the_key);
 end $$;

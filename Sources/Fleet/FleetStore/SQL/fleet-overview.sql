@@ -17,5 +17,8 @@ select
     (select subsystem || '/' || key from gaia.dependency where state = 'blocked' order by subsystem, key limit 1) as blocked_job,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
     (select count(*) from pg_stat_activity where datname = current_database())::int8 as sessions,
-    current_setting('max_connections')::int8 as sessions_max
+    current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
+    -- The setting of a role, such as that of the monitor, says nothing about the fleet's sessions.
+    (select setting = 'on' and source in ('database', 'configuration file', 'command line')
+        from pg_settings where name = 'default_transaction_read_only') as is_read_only
 from (select) one left join gaia.leader l on true

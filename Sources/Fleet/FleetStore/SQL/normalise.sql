@@ -10,7 +10,7 @@ set payload = coalesce(s.payload, j.payload),
     finished_at = case when s.code is null then j.finished_at else coalesce(j.finished_at, now()) end,
     errors = case when s.code is null or j.finished_at is not null then j.errors
         else gaia.with_error(j.errors, jsonb_build_object('kind', 'permanent', 'code', s.code, 'message', s.flaw,
-            'attempt', 0, 'worker', '', 'at', now())) end
+            'attempt', 0, 'worker', '', 'at', gaia.time_text(now()))) end
 from (
     select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[])
         as u (subsystem, key, payload, code, flaw)

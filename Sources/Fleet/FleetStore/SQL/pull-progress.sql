@@ -9,7 +9,7 @@ with extended as (
 update gaia.job j
 set progress = jsonb_strip_nulls(jsonb_build_object(
     'fraction', coalesce(to_jsonb(round(e.fraction::numeric, 4)::float8), j.progress -> 'fraction', '0'),
-    'note', coalesce(left(e.note, $8), j.progress ->> 'note'), 'at', now()))
+    'note', coalesce(left(e.note, $8), j.progress ->> 'note'), 'at', gaia.time_text(now())))
 from extended e
 where j.subsystem = e.subsystem and j.key = e.key
 returning j.subsystem, j.key, (j.progress - 'at')::text, gaia.add_note(j.subsystem, j.key, $1, e.note)::text

@@ -26,7 +26,7 @@ with seen as materialized (
     update gaia.job j
     set state = 'discarded', token = j.token + 1, not_before = null, finished_at = now(),
         payload_hash = sha256(convert_to(j.payload, 'UTF8')),
-        errors = gaia.with_error(j.errors, $8::jsonb || jsonb_build_object('attempt', j.attempt, 'at', now()))
+        errors = gaia.with_error(j.errors, $8::jsonb || jsonb_build_object('attempt', j.attempt, 'at', gaia.time_text(now())))
     from seen s
     where j.subsystem = s.subsystem and j.key = s.key and s.verdict = 'ours'
       and s.state not in ('succeeded', 'discarded', 'cancelled', 'indeterminate')

@@ -65,7 +65,7 @@ public struct Page: Sendable {
             line.append(leader.name, .strong)
             line.append(", term \(leader.term), for \(Format.span(leader.sinceSeconds))")
         } else {
-            line.append("none", .bad)
+            line.append(overview.isStandby ? "unknown" : "none", .bad)
         }
         var right = StyledLine("workers ", .dim)
         right.append("\(Format.count(overview.workers))", .strong)

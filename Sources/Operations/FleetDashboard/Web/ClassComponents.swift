@@ -219,7 +219,7 @@ extension Classroom.Heat {
 extension HTML {
     /// A time in ISO 8601 and UTC, which the script shows in the browser's time zone.
     static func clock(_ time: String) -> HTML {
-        "<time data-clock datetime='\(time)'>\(String(time.prefix(10))) \(String(time.dropFirst(11).prefix(8))) UTC</time>"
+        "<time data-clock datetime='\(time)'>\(time)</time>"
     }
 
     /// An item at the end of a line. A number needs the word before it; a name does not.

@@ -60,7 +60,7 @@ extension HTML {
     /// A time in ISO 8601, which the script shows as an age.
     static func time(_ time: String?) -> HTML {
         guard let time else { return "\(Format.unknown)" }
-        return "<time datetime='\(time)'>\(String(time.prefix(19)))Z</time>"
+        return "<time datetime='\(time)'>\(time)</time>"
     }
 
     static func link(to job: JobIdentity) -> HTML {

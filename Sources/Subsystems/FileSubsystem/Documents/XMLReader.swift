@@ -88,7 +88,8 @@ private final class Engine {
                 Engine.of(user).tell { (selection) throws(DocumentError) in
                     try selection.text(UnsafeRawBufferPointer(start: bytes, count: count))
                 }
-            })
+            },
+            other: { user in Engine.of(user).tell { $0.endText() } })
         // Unretained: `deinit` closes the parser, and it only calls back during `gaia_xml_feed`.
         parser = gaia_xml_open(
             handlers, Unmanaged.passUnretained(self).toOpaque(), bounds.parserBytesMax, XMLReader.doctypeBytesMax)

@@ -2,7 +2,7 @@
 public struct XMLFinding: Sendable, Hashable {
     /// The element's name, or `@` and the attribute's name.
     public let name: String
-    /// The attribute's value, or the text of the element and its descendants (for `text()`, only the element's own text).
+    /// The attribute's value, the text of the element and its descendants, or one text node.
     public let text: String
     /// The element's attributes; empty for an attribute.
     public let attributes: [String: String]
@@ -19,9 +19,11 @@ struct XMLSelection {
         var steps: UInt64
         /// For each position in a predicate, how many children have matched so far.
         var counters: [Int]
+        /// The element's name, if the path selects its text nodes.
+        var textName: String?
     }
 
-    /// A match whose element is still open.
+    /// A match whose element or text node is still open.
     private struct Open {
         var depth: Int
         var name: String
@@ -39,6 +41,8 @@ struct XMLSelection {
     private var open: [Open] = []
     private var results: [XMLFinding?] = []
     private var bytesKept = 0
+    /// Whether a selected text node has begun. Expat delivers it in pieces.
+    private var isInText = false
     /// The number of matches, including the skipped ones.
     private(set) var matches = 0
     private(set) var isFull = false
@@ -59,6 +63,7 @@ struct XMLSelection {
         guard frames.count <= bounds.depthMax else {
             throw DocumentError(.tooDeep, "the document is nested more than \(bounds.depthMax) levels deep")
         }
+        endText()
         let parent = frames.count - 1
         var steps: UInt64 = 0
         var isMatch = false
@@ -73,26 +78,48 @@ struct XMLSelection {
         // If no step can match below this element, there is nothing to count.
         frames.append(Frame(steps: steps, counters: steps == 0 ? [] : Array(repeating: 0, count: path.counters)))
         if isMatch { try match(name, attributes) }
-        if bounds.wantsMarkup, !open.isEmpty { try keepMarkup(Self.startTag(name, attributes)) }
+        if keepsMarkup { try keepMarkup(Self.startTag(name, attributes)) }
     }
 
     mutating func end(_ name: UnsafePointer<CChar>) throws(DocumentError) {
-        if bounds.wantsMarkup, !open.isEmpty { try keepMarkup(Array("</\(String(cString: name))>".utf8)) }
-        if let last = open.last, last.depth == frames.count {
-            open.removeLast()
-            results[last.resultIndex] = XMLFinding(
-                name: last.name, text: String(decoding: last.text, as: UTF8.self), attributes: last.attributes,
-                xml: bounds.wantsMarkup ? String(decoding: last.xml, as: UTF8.self) : nil)
-        }
+        endText()
+        if keepsMarkup { try keepMarkup(Array("</\(String(cString: name))>".utf8)) }
+        closeMatch()
         frames.removeLast()
     }
 
     mutating func text(_ bytes: UnsafeRawBufferPointer) throws(DocumentError) {
-        for index in open.indices where path.target != .text || open[index].depth == frames.count {
+        if !isInText, !bytes.isEmpty, let name = frames[frames.count - 1].textName {
+            isInText = true
+            if isWanted() {
+                try spend(name.utf8.count)
+                open.append(Open(depth: frames.count, name: name, attributes: [:], resultIndex: results.count))
+                results.append(nil)
+            }
+        }
+        for index in open.indices {
             try spend(bytes.count)
             open[index].text.append(contentsOf: bytes)
         }
-        if bounds.wantsMarkup, !open.isEmpty { try keepMarkup(Self.escaped(bytes, inAttribute: false)) }
+        if keepsMarkup { try keepMarkup(Self.escaped(bytes, inAttribute: false)) }
+    }
+
+    /// A text node ends at a tag, a comment or a processing instruction, but not at a CDATA section.
+    mutating func endText() {
+        guard isInText else { return }
+        isInText = false
+        closeMatch()
+    }
+
+    private var keepsMarkup: Bool { bounds.wantsMarkup && path.target == .element && !open.isEmpty }
+
+    /// Ends the match at the current depth, if there is one.
+    private mutating func closeMatch() {
+        guard let last = open.last, last.depth == frames.count else { return }
+        results[last.resultIndex] = XMLFinding(
+            name: last.name, text: String(decoding: last.text, as: UTF8.self), attributes: last.attributes,
+            xml: keepsMarkup ? String(decoding: last.xml, as: UTF8.self) : nil)
+        open.removeLast()
     }
 
     private mutating func match(
@@ -101,19 +128,18 @@ struct XMLSelection {
         switch path.target {
         case .attribute(let wanted):
             try Self.each(attributes) { (name, value) throws(DocumentError) in
-                guard wanted == nil || Self.isEqual(name, wanted ?? ""), isWanted() else { return }
+                guard !Self.declaresNamespace(name), wanted.matches(name), isWanted() else { return }
                 let finding = XMLFinding(
                     name: "@" + String(cString: name), text: String(cString: value), attributes: [:], xml: nil)
                 try spend(finding.name.utf8.count + finding.text.utf8.count)
                 results.append(finding)
             }
-        case .element, .text:
+        case .text: frames[frames.count - 1].textName = String(cString: name)
+        case .element:
             guard isWanted() else { return }
             var all: [String: String] = [:]
-            if path.target == .element {
-                try Self.each(attributes) { (name, value) throws(DocumentError) in
-                    all[String(cString: name)] = String(cString: value)
-                }
+            try Self.each(attributes) { (name, value) throws(DocumentError) in
+                all[String(cString: name)] = String(cString: value)
             }
             try spend(all.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count })
             open.append(
@@ -134,7 +160,7 @@ struct XMLSelection {
         _ step: XPath.Step, _ parent: Int, _ name: UnsafePointer<CChar>,
         _ attributes: UnsafePointer<UnsafePointer<CChar>?>
     ) -> Bool {
-        if let wanted = step.name, !Self.isEqual(name, wanted) { return false }
+        guard step.name.matches(name) else { return false }
         var counter = step.firstCounter
         for predicate in step.predicates {
             switch predicate {
@@ -176,6 +202,20 @@ struct XMLSelection {
 
 // MARK: Names and attributes from Expat
 
+extension XPath.NameTest {
+    fileprivate func matches(_ name: UnsafePointer<CChar>) -> Bool {
+        switch self {
+        case .any: return true
+        case .exact(let wanted): return XMLSelection.isEqual(name, wanted)
+        case .prefix(let wanted): return XMLSelection.rest(of: name, after: wanted) != nil
+        case .local(let wanted):
+            var position = name
+            while position.pointee != 0, position.pointee != UInt8(ascii: ":") { position += 1 }
+            return XMLSelection.isEqual(position.pointee == 0 ? name : position + 1, wanted)
+        }
+    }
+}
+
 extension XMLSelection {
     private static func each(
         _ attributes: UnsafePointer<UnsafePointer<CChar>?>,
@@ -193,20 +233,29 @@ extension XMLSelection {
     ) -> UnsafePointer<CChar>? {
         var index = 0
         while let name = attributes[index] {
-            if isEqual(name, wanted) { return attributes[index + 1] }
+            if isEqual(name, wanted), !declaresNamespace(name) { return attributes[index + 1] }
             index += 2
         }
         return nil
     }
 
-    /// Compares without creating a string for each name.
-    private static func isEqual(_ text: UnsafePointer<CChar>, _ wanted: String) -> Bool {
+    /// For XPath, `xmlns` and `xmlns:p` are not attributes.
+    private static func declaresNamespace(_ name: UnsafePointer<CChar>) -> Bool {
+        isEqual(name, "xmlns") || rest(of: name, after: "xmlns:") != nil
+    }
+
+    fileprivate static func isEqual(_ text: UnsafePointer<CChar>, _ wanted: String) -> Bool {
+        rest(of: text, after: wanted)?.pointee == 0
+    }
+
+    /// Compares without creating a string for each name. Nil if the text begins differently.
+    fileprivate static func rest(of text: UnsafePointer<CChar>, after start: String) -> UnsafePointer<CChar>? {
         var position = text
-        for byte in wanted.utf8 {
-            if UInt8(bitPattern: position.pointee) != byte { return false }
+        for byte in start.utf8 {
+            if position.pointee == 0 || UInt8(bitPattern: position.pointee) != byte { return nil }
             position += 1
         }
-        return position.pointee == 0
+        return position
     }
 
     private static func startTag(

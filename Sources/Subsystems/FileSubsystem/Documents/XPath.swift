@@ -4,10 +4,11 @@
 ///  /catalog/book            child by child from the root
 ///  //book  /a//b            at any depth
 ///  *                        an element with any name
+///  p:*  *:book              any name with this prefix; this name with any prefix or none
 ///  book[3]                  the third book of its parent; after another predicate, the third that matches it
 ///  book[@lang]  book[@lang='de']  book[@lang!='de']
 ///  /a/b/@id  /a/b/@*        attributes; only as the last step
-///  /a/b/text()              the element's own text; only as the last step
+///  /a/b/text()              each text node of the element; only as the last step
 /// ```
 ///
 /// Names are compared as written, including their prefix. A step can have several predicates.
@@ -19,9 +20,16 @@ public struct XPath: Sendable, Hashable {
         case attributeDiffers(String, String)
     }
 
+    enum NameTest: Sendable, Hashable {
+        case any
+        case exact(String)
+        /// With its colon.
+        case prefix(String)
+        case local(String)
+    }
+
     struct Step: Sendable, Hashable {
-        /// Nil for any name.
-        let name: String?
+        let name: NameTest
         /// Whether it can be at any depth below the previous step.
         let isDescendant: Bool
         let predicates: [Predicate]
@@ -32,7 +40,7 @@ public struct XPath: Sendable, Hashable {
     /// What to return from the matched elements.
     enum Target: Sendable, Hashable {
         case element
-        case attribute(String?)
+        case attribute(NameTest)
         case text
     }
 
@@ -73,14 +81,14 @@ private struct XPathReader {
             let isDescendant = take("/")
             if take("@") {
                 if isDescendant { throw invalid("write //*/@name instead of //@name") }
-                let name = take("*") ? nil : try name()
+                let name = try nameTest()
                 return (steps, try end(.attribute(name), steps))
             }
             if take("text()") {
                 if isDescendant { throw invalid("write //*/text() instead of //text()") }
                 return (steps, try end(.text, steps))
             }
-            let name = take("*") ? nil : try name()
+            let name = try nameTest()
             var step = XPath.Step(name: name, isDescendant: isDescendant, predicates: try predicates())
             step.firstCounter = counters
             counters += step.counterCount
@@ -131,6 +139,13 @@ private struct XPathReader {
             return value
         }
         throw invalid("a value must be in quotes")
+    }
+
+    private mutating func nameTest() throws(DocumentError) -> XPath.NameTest {
+        if take("*:") { return .local(try name()) }
+        if take("*") { return .any }
+        let name = try name()
+        return name.hasSuffix(":") && take("*") ? .prefix(name) : .exact(name)
     }
 
     private mutating func name() throws(DocumentError) -> String {

@@ -51,7 +51,7 @@ extension PageContext {
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
                 \(for: tree.parts, { HTML.section($0.title, branches($0.lines)) })
-                <div class='columns'><div>\(HTML.section("Timeline", aside: "UTC", timeline(explanation)))</div>
+                <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
                 \(HTML.section("Details", details(record)))</div></div>
                 \(activity(actions))
@@ -69,7 +69,7 @@ extension PageContext {
     private func timeline(_ explanation: JobExplanation) -> HTML {
         let bytes = 16_000 / max(1, explanation.timeline.count)
         let items: [HTML] = explanation.timeline.map {
-            "<li>\($0.what, max: bytes)<small>\(String($0.at.prefix(23)).replacing("T", with: " "))</small></li>"
+            "<li>\($0.what, max: bytes)<small>\($0.at)</small></li>"
         }
         return "<ol class='timeline'>\(for: items, { $0 })</ol>"
     }

@@ -128,7 +128,8 @@ extension PageContext {
             {
             case .scheduled: return "The job was enqueued."
             case .duplicate: return "The same job exists already."
-            case .conflict, .cycle: throw PageError("Another job has this key. Choose a different one.", status: 409)
+            case .conflict, .cycle, .upstreamNotAdded:
+                throw PageError("Another job has this key. Choose a different one.", status: 409)
             }
         }
     }
