@@ -55,7 +55,8 @@ package struct APILoad: Sendable {
         let subsystem = APISubsystem(settings)
         let call: JobDefinition.Prepared
         do {
-            call = try subsystem.request.prepare(Array(#"{"url":"http://127.0.0.1:\#(port)/"}"#.utf8))
+            call = try subsystem.request.prepare(
+                Array(#"{"url":"http://127.0.0.1:\#(port)/","timeout_ms":240000}"#.utf8))
         } catch {
             await subsystem.close()
             throw error

@@ -61,6 +61,7 @@ enum SharedBroker {
         let api = ManagementAPI(port: port, user: configuration.user, password: configuration.password)
         configuration.virtualHost = "amqp-test-\(UUID().uuidString)"
         configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(200))
+        configuration.connectTimeout = testTimeout
         try await api.createVirtualHost(configuration.virtualHost, user: configuration.user)
         do {
             let result = try await body(configuration)
@@ -142,7 +143,7 @@ final class EventLog: Sendable {
 /// Runs a publisher around `body` and closes it.
 func withPublisher<Result>(
     _ configuration: AMQPConfiguration, topology: AMQPTopology = AMQPTopology(), maxUnconfirmed: Int = 2000,
-    publishTimeout: Duration = .seconds(30), refusalTimeout: Duration = .seconds(5), events: EventLog = EventLog(),
+    publishTimeout: Duration = testTimeout, refusalTimeout: Duration = .seconds(5), events: EventLog = EventLog(),
     _ body: (AMQPPublisher) async throws -> Result
 ) async throws -> Result {
     let publisher = AMQPPublisher(
@@ -184,7 +185,7 @@ func withConsumer<Result>(
 
 extension AMQPConsumer {
     /// Receives at least `count` deliveries without settling them.
-    func take(_ count: Int, within limit: Duration = .seconds(120)) async throws -> [AMQPDelivery] {
+    func take(_ count: Int, within limit: Duration = testTimeout) async throws -> [AMQPDelivery] {
         try await AMQPClientTests.within(limit) { [self] in
             var taken: [AMQPDelivery] = []
             for await batch in deliveries {

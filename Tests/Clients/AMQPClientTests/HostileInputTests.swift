@@ -3,7 +3,7 @@ import RawAMQP
 import Testing
 
 /// Malicious or broken messages must not harm the consumer.
-@Suite(.timeLimit(.minutes(5))) struct HostileInputTests {
+@Suite(.timeLimit(.minutes(30))) struct HostileInputTests {
     private let topology = AMQPTopology(queues: [AMQPQueue(name: "q")])
 
     private func receive(

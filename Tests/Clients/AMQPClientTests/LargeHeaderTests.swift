@@ -2,7 +2,7 @@ import AMQPClient
 import Testing
 
 /// RabbitMQ accepts headers that fill a frame, and adds more when it dead-letters the message.
-@Suite(.timeLimit(.minutes(5))) struct LargeHeaderTests {
+@Suite(.timeLimit(.minutes(30))) struct LargeHeaderTests {
     /// Headers that almost fill a frame of 131,072 bytes. There is just enough room for the other properties.
     enum Shape: CaseIterable {
         case one, many, nested

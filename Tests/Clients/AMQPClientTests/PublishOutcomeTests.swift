@@ -1,8 +1,9 @@
 import AMQPClient
+import TestSupport
 import Testing
 
 /// All outcomes of publishing, except for a broker that is down.
-@Suite(.timeLimit(.minutes(5))) struct PublishOutcomeTests {
+@Suite(.timeLimit(.minutes(30))) struct PublishOutcomeTests {
     @Test func `an unroutable mandatory message is returned, and the others are confirmed`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             let topology = AMQPTopology(queues: [AMQPQueue(name: "q")])
@@ -163,27 +164,29 @@ import Testing
     func `if the broker confirms nothing, the publisher reconnects after the callers have timed out`()
         async throws
     {
-        let broker = try MuteBroker()
-        var configuration = AMQPConfiguration(endpoints: [AMQPEndpoint(host: "127.0.0.1", port: broker.port)])
-        configuration.heartbeat = .zero
-        // Long enough for the handshake on a busy machine, short enough for a test.
-        configuration.stallTimeout = .seconds(2)
-        configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(50))
-        let events = EventLog()
-        try await withPublisher(configuration, maxUnconfirmed: 2, publishTimeout: .seconds(2), events: events) {
-            publisher in
-            let isConnected = try await events.has(
-                { if case .connected(1, _) = $0 { true } else { false } })
-            #expect(isConnected)
-            let outcomes = await publisher.publish((0..<5).map { message("q", "\($0)") })
-            #expect(outcomes.map(\.isUnknown) == [true, true, false, false, false])
-            #expect(outcomes.map(\.isNotSent) == [false, false, true, true, true])
-            let isReplaced = try await events.has(
-                { if case .connected(2, _) = $0 { true } else { false } })
-            #expect(isReplaced)
-            #expect(events.disconnections.map(\.kind) == [.timeout])
-            // The window has room again.
-            #expect(await publisher.publish([message("q", "5")]).allSatisfy(\.isUnknown))
+        try await withRisingLimit(from: .seconds(2), until: "the callers to time out on the first connection") {
+            limit in
+            let broker = try MuteBroker()
+            defer { withExtendedLifetime(broker) {} }
+            var configuration = AMQPConfiguration(endpoints: [AMQPEndpoint(host: "127.0.0.1", port: broker.port)])
+            configuration.heartbeat = .zero
+            configuration.stallTimeout = limit * 1.5
+            configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(50))
+            let events = EventLog()
+            return try await withPublisher(configuration, maxUnconfirmed: 2, publishTimeout: limit, events: events) {
+                publisher in
+                let isConnected = try await events.has({ if case .connected(1, _) = $0 { true } else { false } })
+                #expect(isConnected)
+                let outcomes = await publisher.publish((0..<5).map { message("q", "\($0)") })
+                guard outcomes[0].isUnknown, events.generations == [1] else { return false }
+                #expect(outcomes.map(\.isUnknown) == [true, true, false, false, false])
+                #expect(outcomes.map(\.isNotSent) == [false, false, true, true, true])
+                let isReplaced = try await events.has({ if case .connected(2, _) = $0 { true } else { false } })
+                #expect(isReplaced)
+                #expect(events.disconnections.map(\.kind) == [.timeout])
+                // The window has room again.
+                return await publisher.publish([message("q", "5")]).allSatisfy(\.isUnknown)
+            }
         }
     }
 }

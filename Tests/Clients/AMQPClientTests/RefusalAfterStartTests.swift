@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// After its first connection a process keeps retrying, whatever the broker refuses.
-@Suite(.timeLimit(.minutes(5))) struct RefusalAfterStartTests {
+@Suite(.timeLimit(.minutes(30))) struct RefusalAfterStartTests {
     private let topology = AMQPTopology(queues: [AMQPQueue(name: "q"), AMQPQueue(name: "other")])
 
     private func isRefused(_ kind: AMQPError.Kind) -> @Sendable (AMQPLinkEvent) -> Bool {

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Messages pass through a real broker unchanged.
-@Suite(.timeLimit(.minutes(5))) struct RoundTripTests {
+@Suite(.timeLimit(.minutes(30))) struct RoundTripTests {
     @Test func `all properties and a binary body arrive unchanged`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             let sent = AMQPMessage(
@@ -182,7 +182,7 @@ import Testing
                     let taken = try await consumer.take(5)
                     await consumer.stopConsuming()
                     _ = await publisher.publish([message("q", "late")])
-                    let rest = try await within(.seconds(10)) {
+                    let rest = try await within(testTimeout) {
                         var rest: [AMQPDelivery] = []
                         for await batch in consumer.deliveries { rest += batch }
                         return rest

@@ -8,10 +8,10 @@ import TestSupport
 import Testing
 
 /// Tests with a browser run one after another, because each needs all of a small machine.
-@Suite("Browsers", .serialized, .timeLimit(.minutes(10)))
+@Suite("Browsers", .serialized, .timeLimit(.minutes(30)))
 struct Browsers {
     /// A time limit for everything that depends on how busy the machine is.
-    static let patience: Duration = .seconds(120)
+    static let patience = testTimeout
 
     /// An address policy that also allows 127.0.0.1, where the test pages are.
     static func settings(_ change: (inout BrowserPoolSettings) -> Void = { _ in }) throws -> BrowserPoolSettings {

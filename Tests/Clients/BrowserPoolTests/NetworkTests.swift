@@ -11,7 +11,7 @@ extension Browsers {
         (async () => {
             const bad = '\(forbidden.url)'
             const until = (start) => Promise.race(
-                [new Promise(start), new Promise(done => setTimeout(() => done('late'), 20000))])
+                [new Promise(start), new Promise(done => setTimeout(() => done('late'), 200000))])
             const element = (name, key, value, more = {}) => until(done => {
                 const e = Object.assign(document.createElement(name), more)
                 e.onload = () => done('loaded'); e.onerror = () => done('error'); e[key] = value
@@ -126,9 +126,7 @@ extension Browsers {
                     })
                     await c.setLocalDescription(await c.createOffer())
                     await over
-                    const transport = await Promise.race([
-                        new WebTransport('https://127.0.0.1:\(port)').ready.then(() => 'ready', e => 'error'),
-                        new Promise(done => setTimeout(() => done('late'), 5000)) ])
+                    const transport = await new WebTransport('https://127.0.0.1:\(port)').ready.then(() => 'ready', e => 'error')
                     return [found.filter(f => / udp /i.test(f)).length, transport].join()
                 })()
                 """

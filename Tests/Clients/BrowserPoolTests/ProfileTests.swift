@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import TestSupport
 import Testing
 
 @testable import BrowserPool
@@ -36,7 +37,7 @@ struct ProfileTests {
             try FileManager.default.createDirectory(atPath: "\(parent)/other", withIntermediateDirectories: true)
             let newcomer = try ProfileDirectories(in: parent)
             // A process that another test has just forked can also hold the lock until it calls exec.
-            let end = ContinuousClock.now + .seconds(20)
+            let end = ContinuousClock.now + testTimeout
             var removed = 0
             while removed == 0, .now < end { removed = try newcomer.removeLeftovers() }
             #expect(removed == 1)

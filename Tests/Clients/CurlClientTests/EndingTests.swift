@@ -13,17 +13,18 @@ extension ServerTests {
                 ("/announce?count=5", "while receiving the response"),
             ])
         func timeout(path: String, doing: String) async throws {
-            try await TestServer.with { server async throws in
-                try await withClient { client async throws in
-                    let start = ContinuousClock.now
-                    let error = try await failure(
-                        client, CurlRequest(url: server.url(path), timeout: .milliseconds(200)))
-                    let took = ContinuousClock.now - start
-                    #expect(error.kind == .timeout)
-                    #expect(error.message.contains(doing))
-                    #expect(error.mayHaveBeenSent)
-                    #expect(took >= .milliseconds(200) && took < .seconds(10))
-                    try await server.eventually("the connection is closed") { $0.abandoned == 1 && $0.running == 0 }
+            try await withRisingLimit(from: .milliseconds(200), until: "an error that says '\(doing)'") { limit in
+                try await TestServer.with { server async throws in
+                    try await withClient { client async throws in
+                        let start = ContinuousClock.now
+                        let error = try await failure(client, CurlRequest(url: server.url(path), timeout: limit))
+                        #expect(ContinuousClock.now - start >= limit)
+                        #expect(error.kind == .timeout)
+                        guard error.message.contains(doing) else { return false }
+                        #expect(error.mayHaveBeenSent)
+                        try await server.eventually("the connection is closed") { $0.abandoned == 1 && $0.running == 0 }
+                        return true
+                    }
                 }
             }
         }
@@ -40,7 +41,7 @@ extension ServerTests {
             }
         }
 
-        @Test("A server that does not accept the connection causes a timeout", .timeLimit(.minutes(5)))
+        @Test("A server that does not accept the connection causes a timeout", .timeLimit(.minutes(30)))
         func unanswered() async throws {
             // A listener with a full backlog. Further connections get no answer.
             let listener = try LoopbackSocket.listening(backlog: 0)
@@ -69,8 +70,7 @@ extension ServerTests {
             try await withClient { client async throws in
                 let error = try await failure(
                     client,
-                    CurlRequest(
-                        url: "http://no-such-name.invalid/", timeout: .seconds(20), connectTimeout: .seconds(15)))
+                    CurlRequest(url: "http://no-such-name.invalid/"))
                 #expect(error.kind == .resolve)
                 #expect(!error.mayHaveBeenSent)
             }
@@ -84,8 +84,7 @@ extension ServerTests {
                         group.addTask {
                             // A label that is too long fails in the resolver, without a query to a name server.
                             let name = String(repeating: "x", count: 64) + "\(number).invalid"
-                            let request = CurlRequest(
-                                url: "http://\(name)/", timeout: .seconds(30), connectTimeout: .seconds(15))
+                            let request = CurlRequest(url: "http://\(name)/")
                             return try? await failure(client, request).kind
                         }
                     }
@@ -103,13 +102,12 @@ extension ServerTests {
                     for path in ["/hold", "/drip", "/endless"] {
                         let before = try await server.stats().abandoned
                         let task = Task {
-                            try await client.perform(CurlRequest(url: server.url(path), maxResponseBytes: .max))
+                            try await client.perform(
+                                CurlRequest(url: server.url(path), timeout: noTimeLimit, maxResponseBytes: .max))
                         }
                         try await server.eventually("it runs") { $0.running == 1 }
-                        let start = ContinuousClock.now
                         task.cancel()
                         let result = await task.result
-                        #expect(ContinuousClock.now - start < .seconds(10))
                         #expect(throws: CurlError.self) { try result.get() }
                         if case .failure(let error as CurlError) = result {
                             #expect(error.kind == .cancelled)

@@ -27,13 +27,13 @@ private func coded(_ coding: String, _ body: some Collection<UInt8>) -> [UInt8] 
 }
 
 extension ServerTests {
-    @Suite("Truncated and invalid responses", .timeLimit(.minutes(5)))
+    @Suite("Truncated and invalid responses", .timeLimit(.minutes(30)))
     struct HostileAnswerTests {
         /// The error of a request with this response, both when it is read at once and in pieces.
         private func error(_ answer: [UInt8]) async throws -> CurlError {
             try await RawServer.with({ _ in answer }) { server async throws in
                 try await withClient { client async throws in
-                    let request = CurlRequest(url: server.url, timeout: .seconds(20))
+                    let request = CurlRequest(url: server.url, timeout: testTimeout)
                     let whole = try await failure(client, request)
                     let streamed = await #expect(throws: CurlError.self) {
                         try await client.perform(request) { _ in }
@@ -47,7 +47,7 @@ extension ServerTests {
 
         private func body(_ answer: [UInt8]) async throws -> [UInt8] {
             try await RawServer.with({ _ in answer }) { server async throws in
-                try await withClient { try await $0.perform(CurlRequest(url: server.url, timeout: .seconds(20))).body }
+                try await withClient { try await $0.perform(CurlRequest(url: server.url, timeout: testTimeout)).body }
             }
         }
 
@@ -170,7 +170,7 @@ extension ServerTests {
         }
     }
 
-    @Suite("Requests after a failed one", .timeLimit(.minutes(5)))
+    @Suite("Requests after a failed one", .timeLimit(.minutes(30)))
     struct HandleTests {
         /// If one handle read both responses, libcurl 7.88 would write to freed memory of the first.
         @Test("A response that starts with a folded line causes an error and does not crash the process")

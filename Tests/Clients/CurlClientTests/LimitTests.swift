@@ -8,7 +8,7 @@ extension ServerTests {
         private static let limit = 1 << 20
 
         private func request(_ server: TestServer, _ path: String, limit: Int = Self.limit) -> CurlRequest {
-            CurlRequest(url: server.url(path), timeout: .seconds(20), maxResponseBytes: limit)
+            CurlRequest(url: server.url(path), timeout: testTimeout, maxResponseBytes: limit)
         }
 
         @Test("An endless body causes an error, and the connection is closed")

@@ -6,30 +6,20 @@ import Testing
 extension ServerTests {
     @Suite("Load")
     struct LoadTests {
-        /// Long, because a machine that builds and tests at the same time is slow.
-        static let limit: Duration = .seconds(15)
 
-        @Test("Thousands of requests to a server with a latency of 50 ms run concurrently", arguments: [1000, 2000])
+        @Test("Thousands of requests run concurrently, on new and on pooled connections", arguments: [1000, 2000])
         func concurrency(count: Int) async throws {
             try await TestServer.with { server async throws in
                 try await withClient(
                     CurlConfiguration(maxConnections: 2000, maxConnectionsPerHost: 2000, maxInFlight: 2000)
                 ) { client async throws in
                     for round in 0..<2 {
-                        let request = CurlRequest(url: server.url("/delay?ms=50"))
-                        let start = ContinuousClock.now
-                        let answered = await statuses(client, Array(repeating: request, count: count)).filter {
-                            $0 == 200
-                        }.count
-                        let took = ContinuousClock.now - start
-                        #expect(answered == count)
-                        #expect(took < Self.limit)
-                        print(
-                            "\(count) concurrent requests, 50 ms each, \(round == 0 ? "new" : "pooled") connections: \(took)"
-                        )
+                        let request = CurlRequest(url: server.url("/gather?count=\(count)&ms=0&round=\(round)"))
+                        let answers = await statuses(client, Array(repeating: request, count: count))
+                        #expect(answers.count { $0 == 200 } == count)
                     }
                     let stats = try await server.stats()
-                    #expect(stats.maxRunning > count / 4)
+                    #expect(stats.maxRunning == count)
                     #expect(stats.accepted <= 2000)
                     #expect(client.outstanding == 0)
                 }
@@ -43,7 +33,8 @@ extension ServerTests {
                     maxConnections: 200, maxConnectionsPerHost: perHost, maxInFlight: inFlight)
                 try await withClient(configuration) { client async throws in
                     let answers = await statuses(
-                        client, Array(repeating: CurlRequest(url: server.url("/delay?ms=10")), count: 200))
+                        client,
+                        Array(repeating: CurlRequest(url: server.url("/gather?count=\(expected)&ms=10")), count: 200))
                     #expect(answers.allSatisfy { $0 == 200 })
                     let stats = try await server.stats()
                     #expect(stats.maxRunning == expected)

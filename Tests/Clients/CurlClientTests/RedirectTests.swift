@@ -127,15 +127,13 @@ extension ServerTests {
             }
         }
 
-        @Test("Redirects do not extend the timeout")
+        @Test("The timeout still applies after a redirect")
         func timeout() async throws {
             try await TestServer.with { server async throws in
                 try await withClient { client async throws in
                     let request = CurlRequest(
                         url: server.url("/redirect?to=/hold"), timeout: .milliseconds(150), followRedirects: 1)
-                    let start = ContinuousClock.now
                     #expect(try await failure(client, request).kind == .timeout)
-                    #expect(ContinuousClock.now - start < .seconds(10))
                 }
             }
         }

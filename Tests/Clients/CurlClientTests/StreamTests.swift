@@ -100,7 +100,7 @@ extension ServerTests {
                         let peak = Atomic(before)
                         var request = CurlRequest(url: server.url("/gzip?mib=256"))
                         request.maxResponseBytes = 256 << 20
-                        request.timeout = .seconds(240)
+                        request.timeout = testTimeout
                         _ = try await client.perform(request) { piece in
                             guard case .bytes(let piece) = piece else { return }
                             bytes.wrappingAdd(piece.count, ordering: .relaxed)
@@ -174,19 +174,21 @@ extension ServerTests {
 
         @Test("The idle timeout applies before the first byte and later", arguments: [0, 1])
         func stalled(after mib: Int) async throws {
-            try await TestServer.with { server async throws in
-                try await withClient { client async throws in
-                    var request = CurlRequest(url: server.url("/flow?mib=2&stop=\(mib)"), timeout: .seconds(60))
-                    request.idleTimeout = .milliseconds(200)
-                    let recorder = PieceRecorder()
-                    let error = await #expect(throws: CurlError.self) {
-                        try await client.perform(request) { recorder.take($0) }
+            try await withRisingLimit(from: .milliseconds(200), until: "all data before the stall to arrive") { limit in
+                try await TestServer.with { server async throws in
+                    try await withClient { client async throws in
+                        var request = CurlRequest(url: server.url("/flow?mib=2&stop=\(mib)"))
+                        request.idleTimeout = limit
+                        let recorder = PieceRecorder()
+                        let error = await #expect(throws: CurlError.self) {
+                            try await client.perform(request) { recorder.take($0) }
+                        }
+                        #expect(error?.kind == .timeout)
+                        #expect(
+                            error?.message.contains("no data received for \(limit / .seconds(1)) seconds") == true,
+                            "\(error.debugDescription)")
+                        return recorder.body.count == mib << 20
                     }
-                    #expect(error?.kind == .timeout)
-                    #expect(
-                        error?.message.contains("no data received for 0.2 seconds") == true, "\(error.debugDescription)"
-                    )
-                    #expect(recorder.body.count == mib << 20)
                 }
             }
         }
@@ -195,25 +197,31 @@ extension ServerTests {
         func notIdle() async throws {
             try await TestServer.with { server async throws in
                 try await withClient(CurlConfiguration(maxConnectionsPerHost: 1)) { client async throws in
-                    // 100 bytes, one every 10 ms, take much longer than 50 ms.
-                    var request = CurlRequest(url: server.url("/drip"), timeout: .milliseconds(1_000))
-                    request.idleTimeout = .milliseconds(500)
-                    let error = await #expect(throws: CurlError.self) { try await client.perform(request) { _ in } }
-                    #expect(error?.message.contains("while receiving the response") == true)
-
-                    request = flow(server, mib: 32)
-                    request.idleTimeout = .milliseconds(100)
-                    let isFirst = Atomic(true)
-                    let held = request
-                    _ = try await client.perform(held) { piece in
-                        guard case .bytes = piece, isFirst.exchange(false, ordering: .relaxed) else { return }
-                        _ = try await server.flowStopped(total: 32 << 20)
-                        // The next request waits for this connection the whole time.
-                        let waiting = CurlRequest(url: server.url("/echo"), timeout: .milliseconds(400))
-                        var impatient = waiting
-                        impatient.idleTimeout = .milliseconds(100)
-                        let error = try await failure(client, impatient)
-                        #expect(error.message.contains("while waiting to start"))
+                    try await withRisingLimit(from: .milliseconds(500), until: "slow data not to count as idle") {
+                        limit in
+                        var request = CurlRequest(url: server.url("/drip"), timeout: limit * 2)
+                        request.idleTimeout = limit
+                        let error = await #expect(throws: CurlError.self) { try await client.perform(request) { _ in } }
+                        return error?.message.contains("while receiving the response") == true
+                    }
+                    try await withRisingLimit(from: .milliseconds(100), until: "a slow receiver not to count as idle") {
+                        limit in
+                        var request = flow(server, mib: 32)
+                        request.idleTimeout = limit
+                        let isFirst = Atomic(true)
+                        do {
+                            _ = try await client.perform(request) { piece in
+                                guard case .bytes = piece, isFirst.exchange(false, ordering: .relaxed) else { return }
+                                // The next request waits for this connection the whole time.
+                                var impatient = CurlRequest(url: server.url("/echo"), timeout: limit * 4)
+                                impatient.idleTimeout = limit
+                                let error = try await failure(client, impatient)
+                                #expect(error.message.contains("while waiting to start"))
+                            }
+                            return true
+                        } catch let error as CurlError where error.message.contains("no data received") {
+                            return false
+                        }
                     }
                 }
             }
@@ -308,7 +316,7 @@ extension ServerTests {
 }
 
 private func flow(_ server: TestServer, mib: Int) -> CurlRequest {
-    CurlRequest(url: server.url("/flow?mib=\(mib)"), timeout: .seconds(60), maxResponseBytes: mib << 20)
+    CurlRequest(url: server.url("/flow?mib=\(mib)"), timeout: testTimeout, maxResponseBytes: mib << 20)
 }
 
 /// Stores the received pieces.

@@ -140,6 +140,11 @@ struct Echo: Decodable {
     func values(_ name: String) -> [String] { headers.filter { $0[0].lowercased() == name.lowercased() }.map { $0[1] } }
 }
 
+extension CurlRequest {
+    /// Takes precedence over the initializer with default values, so a request of a test has no time limit unless it names one.
+    init(url: String) { self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit) }
+}
+
 extension CurlResponse {
     var text: String { String(decoding: body, as: UTF8.self) }
 }

@@ -13,7 +13,7 @@ private func numbered(_ command: FakeBrowser.Command, _ number: Int) -> String {
     #"{"id":\#(command.id),"result":{"number":\#(number)}}"#
 }
 
-@Suite("DevTools connections", .timeLimit(.minutes(5)))
+@Suite("DevTools connections", .timeLimit(.minutes(30)))
 struct ConnectionTests {
     @Test("Each command gets its own answer, whatever the order of the answers")
     func order() async throws {
@@ -51,7 +51,7 @@ struct ConnectionTests {
     @Test("A shorter time limit works while a command with a longer one is running")
     func shorter() async throws {
         try await FakeBrowser.with({ _ in [] }) { browser, connection in
-            async let long = failure { try await connection.browser.send(Ask(), within: .seconds(100)) }
+            async let long = failure { try await connection.browser.send(Ask(), within: noTimeLimit) }
             await browser.received(1)
             #expect(await failure { try await connection.browser.send(Ask(), within: .milliseconds(20)) } == .timeout)
             connection.close()
@@ -109,7 +109,7 @@ struct ConnectionTests {
                 ? [#"{"id":1,"result":{"text":"\#(String(repeating: "x", count: 300_000))"}}"#]
                 : [numbered(command, 2)]
         }
-        let limits = DevToolsLimits(messageBytesMax: 200_000, commandTimeout: .seconds(60))
+        let limits = DevToolsLimits(messageBytesMax: 200_000, commandTimeout: testTimeout)
         try await FakeBrowser.with(limits: limits, answer) { _, connection in
             #expect(await failure { try await connection.browser.send(Ask()) } == .tooLarge)
             let number = try await connection.browser.send(Ask()).number
@@ -207,7 +207,7 @@ struct BrowserFuzzTests {
                     let ids = bytes.split(separator: 0).compactMap { MessageScanner.scan(Array($0))?.id }
                     if !ids.contains(where: { (1...1_000_000).contains($0) }) { browser.send(bytes + [0]) }
                 }
-                let number = try await connection.browser.send(Ask(), within: .seconds(20)).number
+                let number = try await connection.browser.send(Ask(), within: testTimeout).number
                 try Fuzz.demand(number == connection.statistics.sent, "got the answer to another command: \(number)")
             }
             #expect(connection.statistics.pending == 0)

@@ -9,7 +9,7 @@ func makeSocketPair(_ ends: inout [Int32]) -> Bool {
 }
 func closeDescriptor(_ descriptor: Int32) { close(descriptor) }
 
-@Suite("DevTools events", .timeLimit(.minutes(5)))
+@Suite("DevTools events", .timeLimit(.minutes(30)))
 struct EventTests {
     private struct Tick: DevToolsEvent {
         static let method = "Test.tick"

@@ -1,6 +1,7 @@
 import Foundation
 import Glibc
 import Synchronization
+import TestSupport
 
 @testable import DevTools
 
@@ -23,7 +24,7 @@ final class FakeBrowser: Sendable {
 
     /// Calls `body` with a connection to a browser that sends `answer` to each command. Both are closed afterwards.
     static func with<Value>(
-        limits: DevToolsLimits = DevToolsLimits(commandTimeout: .seconds(60)),
+        limits: DevToolsLimits = DevToolsLimits(commandTimeout: testTimeout),
         _ answer: @escaping @Sendable (Command) -> [String],
         isolation: isolated (any Actor)? = #isolation,
         _ body: (FakeBrowser, DevToolsConnection) async throws -> Value

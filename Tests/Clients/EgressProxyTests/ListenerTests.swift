@@ -51,7 +51,7 @@ private func address(_ text: String) throws -> IPAddress { try #require(IPAddres
 
 private func allowingLoopback() throws -> AddressPolicy { try AddressPolicy(allowing: ["127.0.0.1"]) }
 
-@Suite("Listeners of the egress proxy", .timeLimit(.minutes(5)))
+@Suite("Listeners of the egress proxy", .timeLimit(.minutes(30)))
 struct ListenerTests {
     private func withPageServer(_ body: (PageServer) async throws -> Void) async throws {
         try await PageServer.with { _ in
@@ -236,20 +236,30 @@ struct ListenerTests {
     func times() async throws {
         let isOver = DispatchSemaphore(value: 0)
         let slow: @Sendable (String) -> [IPAddress] = { host in
-            if host == "slow.test" { isOver.wait() }
+            if host == "slow.test" {
+                isOver.wait()
+                isOver.signal()
+            }
             return []
         }
         try await PageServer.with { _ in
             .silence
         } _: { server in
             try await withProxy(lookUp: slow) { proxy in
-                let limits = EgressLimits(connectTimeout: .milliseconds(700), idleTimeout: .milliseconds(700))
-                let listener = try proxy.openListener(policy: try allowingLoopback(), limits: limits)
-                #expect(try await curl(listener, server.url).status == .exited(52), "an empty reply")
-                #expect(listener.report.connections == 1)
-                #expect(try await curl(listener, "http://slow.test/").status == notConnected)
-                #expect(listener.report.failures.map(\.reason) == [.timeout])
-                isOver.signal()
+                defer { isOver.signal() }
+                // Both limits can also end the handshake of a slow client.
+                try await withRisingLimit(from: .milliseconds(700), until: "an empty reply") { limit in
+                    let limits = EgressLimits(connectTimeout: noTimeLimit, idleTimeout: limit)
+                    let listener = try proxy.openListener(policy: try allowingLoopback(), limits: limits)
+                    return try await curl(listener, server.url).status == .exited(52)
+                        && listener.report.connections == 1
+                }
+                try await withRisingLimit(from: .milliseconds(700), until: "the lookup to time out") { limit in
+                    let limits = EgressLimits(connectTimeout: limit, idleTimeout: noTimeLimit)
+                    let listener = try proxy.openListener(policy: try allowingLoopback(), limits: limits)
+                    return try await curl(listener, "http://slow.test/").status == notConnected
+                        && listener.report.failures.map(\.reason) == [.timeout]
+                }
             }
         }
     }

@@ -95,7 +95,7 @@ final class EventLog: Sendable {
 
 /// Calls `body` with a resolver, and stops its thread afterwards.
 func withResolver<Value>(
-    _ servers: [Endpoint], tryTimeout: Duration = .seconds(5), tries: Int = 2, cache: DNSCache.Limits = .init(),
+    _ servers: [Endpoint], tryTimeout: Duration = testTimeout, tries: Int = 2, cache: DNSCache.Limits = .init(),
     exchangesMax: Int = 256, clock: ManualClock = ManualClock(), log: EventLog = EventLog(),
     _ body: (Resolver) async throws -> Value
 ) async throws -> Value {

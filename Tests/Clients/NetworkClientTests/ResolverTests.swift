@@ -3,7 +3,7 @@ import Testing
 
 @testable import NetworkClient
 
-@Suite("Resolver with dnsmasq", .timeLimit(.minutes(5)))
+@Suite("Resolver with dnsmasq", .timeLimit(.minutes(30)))
 struct ResolverTests {
     @Test("A, AAAA, MX, TXT and PTR records are resolved, with their TTLs")
     func types() async throws {
@@ -103,7 +103,7 @@ struct ResolverTests {
     func handOver() async throws {
         let server = try await NameServer.shared.value
         let log = EventLog()
-        try await withResolver([server.endpoint], tryTimeout: .seconds(60), log: log) { resolver in
+        try await withResolver([server.endpoint], log: log) { resolver in
             let first = Task { try await resolver.ask("held.handover.test") }
             try await eventually("the first asks") { log.count(.missed) == 1 }
             let second = Task { try await resolver.ask("held.handover.test") }
@@ -124,7 +124,7 @@ struct ResolverTests {
     @Test("A caller that waits for a shared answer can be cancelled alone")
     func cancelledWaiter() async throws {
         let server = try await NameServer.shared.value
-        try await withResolver([server.endpoint], tryTimeout: .seconds(60)) { resolver in
+        try await withResolver([server.endpoint]) { resolver in
             let first = Task { try await resolver.ask("held.waiter.test") }
             try await eventually("the first asks") { server.queries("held.waiter.test", "1") == 1 }
             let second = Task { try await resolver.ask("held.waiter.test") }
@@ -178,7 +178,7 @@ struct ResolverTests {
     func closed() async throws {
         let server = try await NameServer.shared.value
         let readiness = Readiness()
-        let resolver = Resolver(ResolverConfiguration(servers: [server.endpoint]), readiness)
+        let resolver = Resolver(ResolverConfiguration(servers: [server.endpoint], tryTimeout: noTimeLimit), readiness)
         let silent = Task { try await resolver.ask("silent.close.test") }
         try await eventually("it asks") { server.queries("silent.close.test", "1") == 1 }
         await readiness.close()
@@ -194,7 +194,7 @@ struct ResolverTests {
     }
 }
 
-@Suite("Resolver with a hostile server", .timeLimit(.minutes(5)))
+@Suite("Resolver with a hostile server", .timeLimit(.minutes(30)))
 struct HostileServerTests {
     @Test(
         "Forged and invalid replies are ignored, and the real answer after them is used",

@@ -1,7 +1,7 @@
 import NetworkClient
 import Testing
 
-@Suite("Semaphore", .timeLimit(.minutes(5)))
+@Suite("Semaphore", .timeLimit(.minutes(30)))
 struct SemaphoreTests {
     @Test("A caller with a time limit of zero gets an error and does not hang")
     func noTime() async throws {

@@ -8,7 +8,7 @@ struct NotificationsTests {
     private func withListener(
         _ url: String, _ channels: [String], limit: Int = 1024, _ body: (PostgresListener) async throws -> Void
     ) async throws {
-        var configuration = try PostgresConfiguration(url: url)
+        var configuration = try patientConfiguration(url)
         configuration.maxBufferedNotifications = limit
         configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(50))
         let listener = PostgresListener(configuration: configuration, channels: channels, logger: quietLogger())
@@ -94,7 +94,7 @@ struct NotificationsTests {
     @Test("When the backend is killed, closed() returns the error and the advisory lock is released at once")
     func dedicatedKilled() async throws {
         try await withDatabase { pool, url in
-            let dedicated = PostgresDedicated(configuration: try PostgresConfiguration(url: url), logger: quietLogger())
+            let dedicated = PostgresDedicated(configuration: try patientConfiguration(url), logger: quietLogger())
             let session = try await dedicated.connect()
             try await session.execute(sql("select pg_advisory_lock(5)"))
             #expect(try await pool.execute(sql("select pg_try_advisory_lock(5)")).single().get(0) == false)
@@ -115,7 +115,7 @@ struct NotificationsTests {
     @Test("close() releases the lock at once, even while a statement runs, and closed() returns nil")
     func dedicatedClosed() async throws {
         try await withDatabase { pool, url in
-            let dedicated = PostgresDedicated(configuration: try PostgresConfiguration(url: url), logger: quietLogger())
+            let dedicated = PostgresDedicated(configuration: try patientConfiguration(url), logger: quietLogger())
             let session = try await dedicated.connect()
             try await session.execute(sql("select pg_advisory_lock(6)"))
             async let closed = dedicated.closed()
@@ -147,7 +147,7 @@ struct NotificationsTests {
 
     @Test("A silent dedicated connection is checked and stays open")
     func probed() async throws {
-        var configuration = try PostgresConfiguration(url: try sharedServerURL())
+        var configuration = try patientConfiguration(try sharedServerURL())
         configuration.probeInterval = .milliseconds(20)
         let dedicated = PostgresDedicated(configuration: configuration, logger: quietLogger())
         let session = try await dedicated.connect()

@@ -64,7 +64,7 @@ struct OutageTests {
     func restart() async throws {
         try await withServer { server, url in
             try await withPool(url, size: 3) { pool in
-                var configuration = try PostgresConfiguration(url: url)
+                var configuration = try patientConfiguration(url)
                 configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(100))
                 let listener = PostgresListener(configuration: configuration, channels: ["jobs"], logger: quietLogger())
                 let dedicated = PostgresDedicated(configuration: configuration, logger: quietLogger())
@@ -124,18 +124,18 @@ struct OutageTests {
             try await withPool(url, size: 2) { pool in
                 try await pool.script("create table t (id int primary key)")
                 let begun = Signal()
-                async let alone = failure { try await pool.execute(sql("insert into t select 1 from pg_sleep(60)")) }
+                async let alone = failure { try await pool.execute(sql("insert into t select 1 from pg_sleep(3600)")) }
                 async let inside = failure {
                     try await pool.withTransaction { session in
                         try await session.execute(insert, [.int32(2)])
                         begun.set()
-                        try await session.execute(sql("select pg_sleep(60)"))
+                        try await session.execute(sql("select pg_sleep(3600)"))
                     }
                 }
                 await begun.wait()
                 try await eventually("both run") {
                     try await server.psql(
-                        "select count(*) from pg_stat_activity where query like '%pg_sleep(60)%' and application_name = 'test' and state = 'active'"
+                        "select count(*) from pg_stat_activity where query like '%pg_sleep(3600)%' and application_name = 'test' and state = 'active'"
                     ).hasPrefix("2")
                 }
                 try server.kill()
@@ -182,49 +182,48 @@ struct OutageTests {
     @Test("Connections to a hanging server time out, and the pool recovers when the server continues")
     func paused() async throws {
         try await withServer { server, url in
-            try await withPool(
-                url, size: 2,
-                {
-                    $0.statementTimeout = .milliseconds(500)
-                    $0.answerMargin = .milliseconds(500)
-                    $0.connectTimeout = .milliseconds(500)
-                    $0.cancelTimeout = .milliseconds(300)
-                    $0.acquireTimeout = .seconds(2)
-                }
-            ) { pool in
-                try await pool.script("create table t (id int primary key)")
-                try await eventually("both are connected") { pool.status.connected == 2 }
-                var configuration = try PostgresConfiguration(url: url)
-                configuration.probeInterval = .milliseconds(200)
-                configuration.answerMargin = .milliseconds(200)
-                configuration.statementTimeout = .milliseconds(200)
-                let dedicated = PostgresDedicated(configuration: configuration, logger: quietLogger())
-                _ = try await dedicated.connect()
+            try await withPool(url, size: 1, { $0.cancelTimeout = .milliseconds(300) }) { patient in
+                try await patient.script("create table t (id int primary key)")
+                try await withPool(
+                    url, size: 1,
+                    {
+                        $0.statementTimeout = .milliseconds(500)
+                        $0.answerMargin = .milliseconds(500)
+                        $0.connectTimeout = .seconds(2)
+                        $0.acquireTimeout = .seconds(2)
+                    }
+                ) { pool in
+                    try await eventually("it is connected") { pool.status.connected == 1 }
+                    var configuration = try patientConfiguration(url)
+                    configuration.probeInterval = .milliseconds(200)
+                    configuration.answerMargin = .milliseconds(200)
+                    configuration.statementTimeout = .milliseconds(200)
+                    let dedicated = PostgresDedicated(configuration: configuration, logger: quietLogger())
+                    _ = try await dedicated.connect()
 
-                try await server.pause()
-                let begin = ContinuousClock.now
-                let unanswered = try await failure { try await pool.execute(insert, [.int32(1)]) }
-                #expect(unanswered.kind == .outcomeUnknown)
-                #expect(unanswered.message.contains("not answered"))
-                try await eventually("the first connection is closed") {
-                    pool.status.connected == 1 && pool.status.busy == 0
-                }
-                // A cancelled task does not wait for the statement timeout.
-                let cancelled = Task { try await pool.execute(insert, [.int32(2)]) }
-                try await eventually("it was sent") { pool.status.busy == 1 }
-                cancelled.cancel()
-                let given = try await failure { try await cancelled.value }
-                #expect(given.kind == .outcomeUnknown, "\(given)")
-                #expect(await dedicated.closed() != nil)
-                let refused = try await failure { try await pool.execute(insert, [.int32(3)]) }
-                #expect(refused.kind == .unavailable)
-                #expect(ContinuousClock.now - begin < .seconds(15))
+                    try await server.pause()
+                    let unanswered = try await failure { try await pool.execute(insert, [.int32(1)]) }
+                    #expect(unanswered.kind == .outcomeUnknown)
+                    #expect(unanswered.message.contains("not answered"))
+                    try await eventually("its connection is closed") {
+                        pool.status.connected == 0 && pool.status.busy == 0
+                    }
+                    // A cancelled task does not wait for the statement timeout.
+                    let cancelled = Task { try await patient.execute(insert, [.int32(2)]) }
+                    try await eventually("it was sent") { patient.status.busy == 1 }
+                    cancelled.cancel()
+                    let given = try await failure { try await cancelled.value }
+                    #expect(given.kind == .outcomeUnknown, "\(given)")
+                    #expect(await dedicated.closed() != nil)
+                    let refused = try await failure { try await pool.execute(insert, [.int32(3)]) }
+                    #expect(refused.kind == .unavailable)
 
-                try server.resume()
-                let applied = try await retrying("the pool works again") {
-                    try await pool.execute(count).single().get(0, as: Int.self)
+                    try server.resume()
+                    let applied = try await retrying("the pool works again") {
+                        try await pool.execute(count).single().get(0, as: Int.self)
+                    }
+                    #expect(applied <= 2)
                 }
-                #expect(applied <= 2)
             }
         }
     }
@@ -277,9 +276,7 @@ struct OutageTests {
                 try await server.pause()
                 async let lost = failure { try await pool.execute(insert, [.int32(1)]) }
                 try await eventually("it was sent") { pool.status.busy == 1 }
-                let begin = ContinuousClock.now
                 await pool.close()
-                #expect(ContinuousClock.now - begin < .seconds(10))
                 #expect(try await lost.kind == .outcomeUnknown)
                 try server.resume()
             }

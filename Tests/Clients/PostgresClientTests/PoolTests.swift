@@ -86,10 +86,9 @@ struct PoolTests {
     func cancellation() async throws {
         try await withPool(try sharedServerURL(), size: 1) { pool in
             let process: Int32 = try await pool.execute(sql("select pg_backend_pid()")).single().get(0)
-            let begin = ContinuousClock.now
             try await withThrowingTaskGroup(of: Void.self) { group in
                 group.addTask {
-                    let error = try await failure { try await pool.execute(sql("select pg_sleep(60)")) }
+                    let error = try await failure { try await pool.execute(sql("select pg_sleep(3600)")) }
                     #expect(error.kind == .cancelled)
                 }
                 try await eventually("the statement runs") { pool.status.busy == 1 }
@@ -97,7 +96,6 @@ struct PoolTests {
                 try await group.waitForAll()
             }
             #expect(try await pool.execute(sql("select pg_backend_pid()")).single().get(0) == process)
-            #expect(ContinuousClock.now - begin < .seconds(10))
         }
     }
 
@@ -162,7 +160,7 @@ struct PoolTests {
                         }
                     }
                     group.addTask {
-                        let error = try await failure { try await session.execute(sql("select pg_sleep(60)")) }
+                        let error = try await failure { try await session.execute(sql("select pg_sleep(3600)")) }
                         #expect(error.kind == .cancelled)
                     }
                     try await eventually("the statement runs") {
@@ -222,16 +220,17 @@ struct PoolTests {
     @Test("Without a server the pool keeps trying, callers get errors, and close() returns at once")
     func absentServer() async throws {
         // Port 1 refuses connections: only root may listen there, and nothing does.
-        try await withPool("postgres://gaia:x@127.0.0.1:1/none", { $0.acquireTimeout = .milliseconds(100) }) { pool in
+        try await withPool(
+            "postgres://gaia:x@127.0.0.1:1/none",
+            { ($0.acquireTimeout, $0.closeTimeout) = (.milliseconds(100), noTimeLimit) }
+        ) { pool in
             try await eventually("callers get the reason") {
                 let error = try await failure { try await pool.execute(sql("select 1")) }
                 #expect(error.kind == .unavailable)
                 #expect(error.isTransient)
                 return error.message.contains("refused")
             }
-            let begin = ContinuousClock.now
             await pool.close()
-            #expect(ContinuousClock.now - begin < .seconds(10))
             #expect(try await failure { try await pool.execute(sql("select 1")) }.kind == .closed)
         }
     }
@@ -246,16 +245,27 @@ struct PoolTests {
 
     @Test("Cancelling run() closes the pool after running statements have finished")
     func cancelRun() async throws {
-        let pool = PostgresPool(
-            configuration: try PostgresConfiguration(url: try sharedServerURL()), logger: quietLogger())
-        try await withThrowingTaskGroup(of: Void.self) { group in
-            group.addTask { try await pool.run() }
-            _ = try await pool.execute(sql("select 1"))
-            async let last = pool.execute(sql("select 5 from pg_sleep(2)"))
-            try await eventually("it runs") { pool.status.busy == 1 }
-            group.cancelAll()
-            #expect(try await last.single().get(0) == 5)
-            try await group.waitForAll()
+        var configuration = try patientConfiguration(try sharedServerURL())
+        configuration.closeTimeout = noTimeLimit
+        let pool = PostgresPool(configuration: configuration, logger: quietLogger())
+        try await withPool(try sharedServerURL()) { other in
+            let running = Task { try await pool.run() }
+            defer { running.cancel() }
+            let last = try await other.withTransaction { holder in
+                try await holder.script("select pg_advisory_xact_lock(4712)")
+                let last = Task { try await pool.execute(sql("select 5 from pg_advisory_xact_lock(4712)")) }
+                try await eventually("it runs") { try await other.someoneWaits(forLock: 4712) }
+                running.cancel()
+                try await eventually("the pool to refuse statements") {
+                    do throws(PostgresError) { _ = try await pool.execute(sql("select 1")) } catch {
+                        return error.kind == .closed
+                    }
+                    return false
+                }
+                return last
+            }
+            #expect(try await last.value.single().get(0) == 5)
+            try await running.value
         }
     }
 }

@@ -199,14 +199,12 @@ struct StatementsTests {
 
     @Test("Statement and lock timeouts cause typed errors and keep the connection")
     func timeouts() async throws {
-        try await withDatabase(
-            size: 2,
-            {
-                $0.statementTimeout = .milliseconds(400)
-                $0.lockTimeout = .milliseconds(50)
+        try await withDatabase(size: 2, { $0.lockTimeout = .milliseconds(50) }) { pool, url in
+            let late = try await withPool(
+                url, { ($0.statementTimeout, $0.answerMargin) = (.milliseconds(400), noTimeLimit) }
+            ) { hasty in
+                try await failure { try await hasty.execute(sql("select pg_sleep(3600)")) }
             }
-        ) { pool, _ in
-            let late = try await failure { try await pool.execute(sql("select pg_sleep(30)")) }
             #expect(late.kind == .timeout)
             #expect(late.sqlState == "57014")
             #expect(late.isTransient)

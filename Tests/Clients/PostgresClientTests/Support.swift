@@ -2,6 +2,7 @@ import Glibc
 import Logging
 import PostgresClient
 import Synchronization
+import TestSupport
 import Testing
 
 /// The shared server. Each test creates its own database there.
@@ -24,7 +25,7 @@ func withPool<R: Sendable>(
     _ url: String, size: Int = 2, _ adjust: (inout PostgresConfiguration) -> Void = { _ in },
     _ body: @Sendable (PostgresPool) async throws -> R
 ) async throws -> R {
-    var configuration = try PostgresConfiguration(url: url)
+    var configuration = try patientConfiguration(url)
     configuration.poolSize = size
     configuration.applicationName = "test"
     configuration.backoff = PostgresBackoff(initial: .milliseconds(10), max: .milliseconds(100))
@@ -42,6 +43,15 @@ func withPool<R: Sendable>(
         try await running
         throw error
     }
+}
+
+/// No time limit fires. A test shortens the one that it is about.
+func patientConfiguration(_ url: String) throws -> PostgresConfiguration {
+    var configuration = try PostgresConfiguration(url: url)
+    (configuration.connectTimeout, configuration.acquireTimeout) = (testTimeout, testTimeout)
+    (configuration.statementTimeout, configuration.lockTimeout) = (noTimeLimit, noTimeLimit)
+    configuration.cancelTimeout = testTimeout
+    return configuration
 }
 
 extension Result where Failure == any Error {

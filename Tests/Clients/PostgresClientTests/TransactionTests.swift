@@ -86,7 +86,7 @@ struct TransactionTests {
                         try await pool.withTransaction { session in
                             try await session.execute(insert, [.int32(1)])
                             inserted.set()
-                            try await session.execute(sql("select pg_sleep(60)"))
+                            try await session.execute(sql("select pg_sleep(3600)"))
                         }
                     }
                     #expect(error.kind == .cancelled)
@@ -185,26 +185,32 @@ struct TransactionTests {
 
     @Test("A statement that loses a deadlock is repeated automatically")
     func deadlock() async throws {
-        try await withDatabase(size: 3, { $0.sessionSettings["deadlock_timeout"] = "2s" }) { pool, _ in
+        try await withDatabase(size: 4, { $0.sessionSettings["deadlock_timeout"] = "20ms" }) { pool, _ in
             try await pool.script("create table t (id int primary key, n int); insert into t values (1, 0), (2, 0)")
             let both = sql(
                 """
-                with second as (update t set n = n + 1 where id = 2 returning 1)
-                update t set n = n + 1 where id = 1 and (select count(*) from second) = 1
+                with second as (update t set n = n + 1 where id = 2 returning 1),
+                     gate as (select pg_advisory_xact_lock(78) from second)
+                update t set n = n + 1 where id = 1 and (select count(*) from gate) = 1
                 """)
             let waiting = sql(
                 "select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'")
-            try await withThrowingTaskGroup(of: Void.self) { group in
-                try await pool.withTransaction { session in
-                    // So the other transaction detects the deadlock and is rolled back.
-                    try await session.script("set local deadlock_timeout = '60s'; update t set n = n + 1 where id = 1")
-                    group.addTask { _ = try await pool.execute(both) }
-                    // Outside the transaction, which would always see the same answer.
-                    try await eventually("the other to wait") { try await !pool.execute(waiting).isEmpty }
-                    try await session.script("update t set n = n + 1 where id = 2")
+            // A session looks for a deadlock only once in each wait. So the statement must be the last one to begin its wait.
+            let tasks = try await pool.withTransaction { gate in
+                try await gate.script("select pg_advisory_xact_lock(78)")
+                let statement = Task { _ = try await pool.execute(both) }
+                try await eventually("the statement to hold its first row") { try await pool.someoneWaits(forLock: 78) }
+                let other = Task {
+                    try await pool.withTransaction { session in
+                        try await session.script(
+                            "set local deadlock_timeout = '1h'; update t set n = n + 1 where id = 1")
+                        try await session.script("update t set n = n + 1 where id = 2")
+                    }
                 }
-                try await group.waitForAll()
+                try await eventually("both to wait") { try await pool.execute(waiting).count == 2 }
+                return [statement, other]
             }
+            for task in tasks { try await task.value }
             #expect(try await pool.execute(sql("select sum(n) from t")).single().get(0) == 4)
         }
     }

@@ -3,7 +3,7 @@ import Glibc
 import ProcessRunner
 import Testing
 
-@Suite("Executable files", .timeLimit(.minutes(5)))
+@Suite("Executable files", .timeLimit(.minutes(30)))
 struct ExecutableFileTests {
     private let directory: String
 

@@ -4,7 +4,7 @@ import ProcessRunner
 import Testing
 
 /// Limits of single processes and of process trees.
-@Suite("Process limits", .timeLimit(.minutes(5)))
+@Suite("Process limits", .timeLimit(.minutes(30)))
 struct LimitTests {
     @Test("Address space: an allocation above the limit fails, and the program goes on")
     func addressSpace() async throws {

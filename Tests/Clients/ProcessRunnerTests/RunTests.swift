@@ -5,7 +5,7 @@ import Synchronization
 import Testing
 
 /// Input, output and environment of programs.
-@Suite("Runs of programs", .timeLimit(.minutes(5)))
+@Suite("Runs of programs", .timeLimit(.minutes(30)))
 struct RunTests {
     @Test("A program gets all of its standard input, and none if there is none")
     func input() async throws {
@@ -41,8 +41,7 @@ struct RunTests {
             try await ProcessRunner.with { runner in
                 let before = try residentBytesMax()
                 let bytes = 10 << 30
-                var command = try Tricks.command("/usr/bin/head", ["-c", "\(bytes)", "/dev/zero"])
-                command.timeout = .seconds(300)
+                let command = try Tricks.command("/usr/bin/head", ["-c", "\(bytes)", "/dev/zero"])
                 let end = try await runner.run(command)
                 #expect(end.status == .exited(0))
                 #expect(end.output.byteCount == bytes && end.output.bytes.count == 64 << 10)
@@ -73,8 +72,6 @@ struct RunTests {
         struct Full: Error {}
         try await ProcessRunner.with { runner in
             var command = try Tricks.command("/usr/bin/yes")
-            // Longer than the test's time limit.
-            command.timeout = .seconds(600)
             command.output = .stream { _ in throw Full() }
             do {
                 _ = try await runner.run(command)

@@ -5,7 +5,7 @@ import Testing
 @testable import ProcessRunner
 
 /// What programs can do to each other and to the worker.
-@Suite("Isolation of programs", .timeLimit(.minutes(5)))
+@Suite("Isolation of programs", .timeLimit(.minutes(30)))
 struct SeparationTests {
     /// What a program can do to another that runs at the same time, and to the process of this test.
     private func findings(_ user: ProgramUser) async throws -> Set<String> {

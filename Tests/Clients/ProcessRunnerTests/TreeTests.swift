@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Everything that a program starts ends with the program, and with the worker.
-@Suite("Process trees", .timeLimit(.minutes(5)))
+@Suite("Process trees", .timeLimit(.minutes(30)))
 struct TreeTests {
     /// Runs a trick until it has written something, then cancels it. Returns its end and its output.
     private func cancelled(_ command: ProcessCommand, _ runner: ProcessRunner) async throws -> (ProcessEnd, String) {
@@ -79,7 +79,7 @@ struct TreeTests {
             // including browsers of other tests.
             command.limits.userProcesses = 5_000
             command.account = Account.canChange ? Account(name: "nobody") : nil
-            command.timeout = .seconds(10)
+            command.timeout = testTimeout
             let end = try await runner.run(command)
             #expect(end.cause == .processes)
             #expect(end.status == .signalled(SIGKILL))
@@ -96,7 +96,9 @@ struct TreeTests {
             #expect(killed.status == .signalled(SIGKILL) && killed.cause == .cancelled)
             #expect(killed.duration >= .milliseconds(200))
 
-            let (end, text) = try await cancelled(try Tricks.command("polite", Tricks.mark()), runner)
+            var polite = try Tricks.command("polite", Tricks.mark())
+            polite.grace = testTimeout
+            let (end, text) = try await cancelled(polite, runner)
             #expect(end.status == .exited(7) && end.cause == .cancelled)
             #expect(text == "ready\nasked\n")
         }
@@ -120,7 +122,7 @@ struct TreeTests {
                 #expect(kill(supervisor, SIGKILL) == 0)
             }
             #expect(try await runner.refusal(of: command) == .lost)
-            #expect(try await Tricks.survivors(mark, after: .seconds(30)).isEmpty)
+            #expect(try await Tricks.survivors(mark, after: testTimeout).isEmpty)
             #expect(try await runner.runsOthers())
         }
     }
@@ -139,7 +141,7 @@ struct TreeTests {
             // Either the supervisor reports that it killed the program, or its socket closes. Both are correct.
             let end = try? await run.value
             #expect(end == nil || end?.status == .signalled(SIGKILL))
-            #expect(try await Tricks.survivors(mark, after: .seconds(30)).isEmpty)
+            #expect(try await Tricks.survivors(mark, after: testTimeout).isEmpty)
             #expect(try await runner.runsOthers())
             #expect(await runner.forkServerProcessID() != process)
         }
@@ -200,7 +202,7 @@ struct TreeTests {
         try worker.signal(SIGKILL)
         _ = await worker.exitStatus()
         for trick in tricks {
-            #expect(try await Tricks.survivors(trick.mark, after: .seconds(30)).isEmpty, "\(trick.trick) is left")
+            #expect(try await Tricks.survivors(trick.mark, after: testTimeout).isEmpty, "\(trick.trick) is left")
         }
     }
 
@@ -213,16 +215,16 @@ struct TreeTests {
         kill(forkServer, SIGKILL)
         try worker.signal(SIGKILL)
         _ = await worker.exitStatus()
-        #expect(try await Tricks.survivors(mark, after: .seconds(30)).isEmpty)
+        #expect(try await Tricks.survivors(mark, after: testTimeout).isEmpty)
     }
 
     @Test("If a worker hangs, its programs still end at their timeout")
     func workerStopped() async throws {
         let mark = Tricks.mark()
-        let worker = try await worker([("daemon", mark)], timeout: .seconds(2)).process
+        let worker = try await worker([("daemon", mark)], timeout: .seconds(15)).process
         try worker.signal(SIGSTOP)
         // The worker has the mark among its own arguments.
-        let left = try await Tricks.survivors(mark, besides: worker.processID, after: .seconds(60))
+        let left = try await Tricks.survivors(mark, besides: worker.processID, after: testTimeout)
         #expect(left.isEmpty)
         try worker.signal(SIGKILL)
         _ = await worker.exitStatus()

@@ -3,6 +3,7 @@ import Foundation
 import Glibc
 import ProcessRunner
 import Synchronization
+import TestSupport
 
 /// Programs that the tests run. `process-tricks` is built into the same directory as the tests.
 enum Tricks {
@@ -18,12 +19,12 @@ enum Tricks {
 
     /// A command that runs a trick of `process-tricks`.
     static func command(_ trick: String, _ mark: String, _ number: Int = 0) throws -> ProcessCommand {
-        ProcessCommand(try program.get(), [trick, mark, "\(number)"], timeout: .seconds(30), grace: .milliseconds(500))
+        ProcessCommand(try program.get(), [trick, mark, "\(number)"], timeout: noTimeLimit, grace: .milliseconds(500))
     }
 
     /// A command of the system.
     static func command(_ path: String, _ arguments: [String] = []) throws -> ProcessCommand {
-        ProcessCommand(try ExecutableFile(path: path), arguments, timeout: .seconds(240))
+        ProcessCommand(try ExecutableFile(path: path), arguments, timeout: noTimeLimit)
     }
 
     /// The processes that have a mark among their arguments, without zombies.

@@ -48,7 +48,7 @@ private func thrown(_ body: () async throws -> Void) async throws -> FleetClient
 
 private func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: Work.type.subsystem, key: key) }
 
-@Suite("The Swift client", .timeLimit(.minutes(10)))
+@Suite("The Swift client", .timeLimit(.minutes(30)))
 struct ClientTests {
     let recorder = Recorder()
 

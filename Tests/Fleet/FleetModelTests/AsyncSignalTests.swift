@@ -1,7 +1,7 @@
 import FleetModel
 import Testing
 
-@Suite("AsyncSignal", .timeLimit(.minutes(5)))
+@Suite("AsyncSignal", .timeLimit(.minutes(30)))
 struct AsyncSignalTests {
     @Test("A timeout that has already passed still ends the wait")
     func shortPauses() async {

@@ -196,7 +196,7 @@ struct RetryLoopTests {
         #expect(calls == 1)
     }
 
-    @Test("Cancellation ends a pause", .timeLimit(.minutes(5)))
+    @Test("Cancellation ends a pause", .timeLimit(.minutes(30)))
     func cancellation() async {
         let (failed, signal) = AsyncStream.makeStream(of: Void.self)
         let task = Task {

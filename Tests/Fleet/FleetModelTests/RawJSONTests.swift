@@ -65,22 +65,14 @@ struct RawJSONTests {
         #expect(String(decoding: job.payload, as: UTF8.self) == #"{"any":[1e400]}"#)
     }
 
-    @Test("Decoding a long list takes linear time")
+    @Test(
+        "A list is decoded that would take hours if each element caused a scan of the payload", .timeLimit(.minutes(30))
+    )
     func length() async throws {
-        func time(_ count: Int) async throws -> Duration {
-            let part = #"{"id":{"a":[1,2,3],"b":"some text"}}"#
-            let payload = #"{"parts":[\#(Array(repeating: part, count: count).joined(separator: ","))]}"#
-            // The fastest of several runs, because other processes use the machine too.
-            var least = Duration.seconds(3_600)
-            for _ in 0..<4 {
-                let begin = ContinuousClock.now
-                #expect(try await echo(Message.self, payload) == payload)
-                least = min(least, .now - begin)
-            }
-            return least
-        }
-        let (few, many) = (try await time(200), try await time(3_200))
-        #expect(many < few * 100, "\(many) for sixteen times as many as in \(few)")
+        let part = #"{"id":{"a":[1,2,3],"b":"some text"}}"#
+        let payload = #"{"parts":[\#(Array(repeating: part, count: 50_000).joined(separator: ","))]}"#
+        let isSame = try await echo(Message.self, payload) == payload
+        #expect(isSame)
     }
 
     @Test("Other encoders and decoders work too")

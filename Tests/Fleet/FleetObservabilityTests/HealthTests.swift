@@ -18,7 +18,7 @@ struct HealthTests {
             ([("a", .pass, true), ("b", .fail, false)], .warn, true),
         ] as [([(String, ComponentHealth.Status, Bool)], ComponentHealth.Status, Bool)])
     func worst(parts: [(String, ComponentHealth.Status, Bool)], status: ComponentHealth.Status, isReady: Bool) async {
-        let monitor = HealthMonitor()
+        let monitor = HealthMonitor(timeout: testTimeout)
         monitor.add(parts.map { Self.part($0.0, $0.1, isNeeded: $0.2) })
         monitor.stage = .serving
         let report = await monitor.report()
@@ -29,7 +29,7 @@ struct HealthTests {
 
     @Test("A process that is starting or stopping is not ready")
     func stages() async {
-        let monitor = HealthMonitor()
+        let monitor = HealthMonitor(timeout: testTimeout)
         monitor.add([Self.part("a", .pass)])
         #expect(await !monitor.report().isReady)
         monitor.stage = .serving
@@ -54,8 +54,10 @@ struct HealthTests {
             let report = await monitor.report()
             #expect(report.parts[0].health.status == .fail)
             #expect(report.parts[0].health.reason?.contains("has not answered") == true)
-            #expect(report.parts[1].health.status == .pass)
         }
+        // On a busy machine the quick check can miss its limit too.
+        try await eventually("the quick check to pass") { await monitor.report().parts[1].health.status == .pass }
+        try await eventually("the slow check to have started") { asked.withLock { $0 } > 0 }
         #expect(asked.withLock { $0 } == 1)
         gate.continuation.finish()
         try await eventually("it to answer") { await monitor.report(of: "slow")?.health.status == .pass }
@@ -64,7 +66,7 @@ struct HealthTests {
     @Test("Concurrent requests share one check, and its result is cached")
     func coalesced() async {
         let asked = Mutex(0)
-        let monitor = HealthMonitor(cacheTime: .seconds(3_600))
+        let monitor = HealthMonitor(timeout: testTimeout, cacheTime: .seconds(3_600))
         monitor.add([
             HealthCheck("a", isNeeded: true) {
                 asked.withLock { $0 += 1 }
@@ -81,7 +83,7 @@ struct HealthTests {
 
     @Test("Duplicate names get a prefix. The worst status wins, and all reasons are kept")
     func names() async {
-        let monitor = HealthMonitor()
+        let monitor = HealthMonitor(timeout: testTimeout)
         monitor.add([Self.part("broker", .pass)])
         monitor.add([Self.part("broker", .fail), Self.part("other", .pass)], prefix: "second")
         #expect(await monitor.report().parts.map(\.name) == ["broker", "second-broker", "other"])

@@ -29,6 +29,8 @@ struct LogTests {
     func json() async throws {
         let lines = Lines()
         let logger = lines.logger(.json)
+        // The log has whole milliseconds.
+        let before = Date.now.addingTimeInterval(-0.002)
         JobContext.$current.withValue(context()) {
             logger.notice("two\nlines \"quoted\"", metadata: ["level": "mine", "n": "\(7)"])
         }
@@ -48,7 +50,7 @@ struct LogTests {
         #expect(!lines.all.joined().contains("secret person"))
         let time = try #require(objects[0]["time"])
         let parsed = try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(time)
-        #expect(abs(parsed.timeIntervalSinceNow) < 60)
+        #expect((before...Date.now.addingTimeInterval(0.002)).contains(parsed))
     }
 
     @Test("Text logs have one line per entry, with the trace but without job and attempt")

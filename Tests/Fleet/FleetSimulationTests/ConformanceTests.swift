@@ -4,7 +4,7 @@ import Testing
 
 /// The simulation is only useful if its model of the ledger is correct. So these tests execute random statements on the model and
 /// on the database. Both must give the same answers and end with the same rows.
-@Suite("Conformance of the ledger model", .timeLimit(.minutes(20)))
+@Suite("Conformance of the ledger model", .timeLimit(.minutes(30)))
 struct ConformanceTests {
     static let sequences: UInt64 = 60
     static let steps = 80

@@ -2,7 +2,7 @@ import FleetModel
 import Glibc
 import Testing
 
-@Suite("Simulation of a failing fleet", .timeLimit(.minutes(20)))
+@Suite("Simulation of a failing fleet", .timeLimit(.minutes(30)))
 struct SimulationTests {
     /// The number of worlds to simulate.
     static let worlds = getenv("GAIA_SIMULATION_WORLDS").flatMap { UInt64(String(cString: $0)) } ?? 10_000

@@ -26,10 +26,10 @@ struct ClaimTests {
         try await Ledger.with { ledger in
             let worker = try await ledger.worker()
             let answers = try await ledger.store.claim(
-                [Ledger.request("b", deadline: .seconds(60)), Ledger.request("a", attemptsMax: 2)], by: worker)
+                [Ledger.request("b", deadline: .seconds(7_200)), Ledger.request("a", attemptsMax: 2)], by: worker)
             let (b, a) = (try #require(answers[0].ownership), try #require(answers[1].ownership))
             #expect((b.token, b.attempt, b.attemptsMax) == (1, 1, 5))
-            #expect((.seconds(50) ... .seconds(60)).contains(try #require(b.remaining)))
+            #expect((.seconds(3_600) ... .seconds(7_200)).contains(try #require(b.remaining)))
             #expect((a.attemptsMax, a.remaining) == (2, nil))
             let record = try await ledger.record("a")
             #expect((record.state, record.payload, record.worker) == ("running", #"{"n":1}"#, "w"))

@@ -88,19 +88,19 @@ struct CompletionTests {
             let worker = try await ledger.worker()
             let owned = try await ledger.own("k", by: worker)
             #expect(
-                try await ledger.complete("k", owned, .retry(failure, delay: .seconds(600), spendsAttempt: true))
+                try await ledger.complete("k", owned, .retry(failure, delay: .seconds(3_000), spendsAttempt: true))
                     == .settled(finishedAt: nil, attempt: 1, waiters: []))
             var row = try #require(try await ledger.scheduledJob("k"))
             #expect((row.reason, row.worker) == ("retry", nil))
-            #expect((590_000...600_000).contains(row.due))
+            #expect((2_000_000...3_000_000).contains(row.due))
             try await ledger.passTime(of: "k")
             let next = try await ledger.own("k", by: worker)
             #expect(next.attempt == 2)
             #expect(
-                try await ledger.complete("k", next, .retry(failure, delay: .seconds(60), spendsAttempt: false))
+                try await ledger.complete("k", next, .retry(failure, delay: .seconds(1_500), spendsAttempt: false))
                     == .settled(finishedAt: nil, attempt: 1, waiters: []))
             row = try #require(try await ledger.scheduledJob("k"))
-            #expect((50_000...60_000).contains(row.due), "the row's time is the later one's")
+            #expect((500_000...1_500_000).contains(row.due), "the row's time is the later one's")
             try await ledger.passTime(of: "k")
             #expect(try await ledger.own("k", by: worker).attempt == 2)
         }
@@ -173,7 +173,7 @@ struct CompletionTests {
             let keys = (0..<200).map { "key-\($0)" }
             let claims = try await ledger.store.claim(keys.map { Ledger.request($0) }, by: owner)
             let tokens = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.token ?? -1 }))
-            let steady = RetryLoop(initial: .milliseconds(1), cap: .milliseconds(20), limit: .seconds(30))
+            let steady = RetryLoop(initial: .milliseconds(1), cap: .milliseconds(20), limit: testTimeout)
             struct Side: Sendable {
                 var answered: Set<String> = []
                 var parked: Set<String> = []

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Each test takes the leader's part itself, so it decides what happens between two reviews.
-@Suite("Jobs that wait for other jobs, in the ledger", .timeLimit(.minutes(5)))
+@Suite("Jobs that wait for other jobs, in the ledger", .timeLimit(.minutes(30)))
 struct DependencyTests {
     private static let failure = JobFailure(.permanent, code: "broken", message: "it broke")
 

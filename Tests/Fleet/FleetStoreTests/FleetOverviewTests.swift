@@ -3,7 +3,7 @@ import FleetStore
 import PostgresClient
 import Testing
 
-@Suite("The overview for gaia top", .timeLimit(.minutes(5)))
+@Suite("The overview for gaia top", .timeLimit(.minutes(30)))
 struct FleetOverviewTests {
     @Test("The overview counts scheduled, due, held and discarded jobs, and names the leader")
     func tells() async throws {

@@ -20,7 +20,7 @@ struct Ledger: Sendable {
         await semaphore.wait()
         defer { semaphore.signal() }
         try await TestStack.shared().withDatabase(migrated: migrated) { url in
-            var configuration = FleetStore.keyed(try PostgresConfiguration(url: url))
+            var configuration = FleetStore.keyed(try PostgresConfiguration(url: url).patient)
             configuration.poolSize = 8
             try await withPool(configuration) { pool in
                 let ledger = Ledger(store: FleetStore(pool: pool), pool: pool, configuration: configuration)

@@ -29,26 +29,26 @@ extension UnitsAnswer {
     fileprivate var ahead: Double? { if case .granted(_, let ahead, _) = self { ahead } else { nil } }
 }
 
-@Suite("Limits", .timeLimit(.minutes(5)))
+@Suite("Limits", .timeLimit(.minutes(30)))
 struct LimitTests {
     @Test("A burst is available at once; further units are granted one after the other to all workers")
     func units() async throws {
         try await Ledger.with { ledger in
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             // So slow that the duration of the test does not matter.
-            try await ledger.store.setLimit("n", rate: 0.01, burst: 3)
+            try await ledger.store.setLimit("n", rate: 0.0001, burst: 3)
             let first = try await ledger.take(2, of: "n", by: one)
-            #expect(first.units == 2 && (first.ahead ?? 0) < -299)
+            #expect(first.units == 2 && (first.ahead ?? 0) < -29_999)
             #expect(try await ledger.take(1, of: "n", by: two).units == 1)
             guard case .busy(let pause) = try await ledger.take(1, of: "n", by: one) else {
                 Issue.record("more than the burst was available at once")
                 return
             }
-            #expect(pause > .seconds(90) && pause <= .seconds(100))
-            let third = try await ledger.take(1, of: "n", wait: .seconds(101), by: one)
-            #expect(third.units == 1 && abs(third.ahead ?? -1) < 10)
-            let fourth = try await ledger.take(1, of: "n", wait: .seconds(201), by: two)
-            #expect(fourth.units == 1 && abs((fourth.ahead ?? 0) - 100) < 10)
+            #expect(pause > .seconds(9_000) && pause <= .seconds(10_000))
+            let third = try await ledger.take(1, of: "n", wait: .seconds(10_100), by: one)
+            #expect(third.units == 1 && abs(third.ahead ?? -10_000) < 1_000)
+            let fourth = try await ledger.take(1, of: "n", wait: .seconds(20_100), by: two)
+            #expect(fourth.units == 1 && abs((fourth.ahead ?? 0) - 10_000) < 1_000)
         }
     }
 
@@ -56,7 +56,7 @@ struct LimitTests {
     func unused() async throws {
         try await Ledger.with { ledger in
             let owner = try await ledger.worker()
-            try await ledger.store.setLimit("n", rate: 0.01, burst: 3)
+            try await ledger.store.setLimit("n", rate: 0.0001, burst: 3)
             #expect(try await ledger.take(3, of: "n", by: owner).units == 3)
             #expect(try await ledger.take(1, of: "n", unused: 2, by: owner).units == 1)
             #expect(try await ledger.take(1, of: "n", by: owner).units == 1)
@@ -64,8 +64,8 @@ struct LimitTests {
             // Returning more than the burst fills the bucket only up to the burst.
             #expect(try await ledger.take(0, of: "n", unused: 1_000, by: owner).units == 0)
             #expect(try await ledger.take(4, of: "n", by: owner).units == 0)
-            let piece = try await ledger.take(10, of: "n", wait: .seconds(701), by: owner)
-            #expect(piece.units == 10 && abs((piece.ahead ?? 0) + 300) < 10)
+            let piece = try await ledger.take(10, of: "n", wait: .seconds(70_100), by: owner)
+            #expect(piece.units == 10 && abs((piece.ahead ?? 0) + 30_000) < 1_000)
         }
     }
 
@@ -73,10 +73,10 @@ struct LimitTests {
     func halves() async throws {
         try await Ledger.with { ledger in
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
-            try await ledger.store.setLimit("n", rate: 100, burst: 1_000)
+            try await ledger.store.setLimit("n", rate: 0.01, burst: 1_000)
             let first = try await ledger.take(1, of: "n", wait: .seconds(5), more: 10_000, by: one).units
             let second = try await ledger.take(1, of: "n", wait: .seconds(5), more: 10_000, by: two).units
-            #expect((500...600).contains(first) && (250...300).contains(second))
+            #expect(first == 500 && (250...300).contains(second))
             // No job waits, so only saved-up units are granted.
             try await ledger.store.setLimit("m", rate: 100, burst: 10)
             #expect(try await ledger.take(0, of: "m", more: 1_000, by: one).units == 5)
@@ -180,13 +180,13 @@ struct LimitTests {
         try await Ledger.with { ledger in
             let (store, owner) = (ledger.store, try await ledger.worker())
             try await store.setLimit("host.*", rate: 1_000)
-            try await store.closeLimits([("host.a", .seconds(100)), ("other", .seconds(1))], reason: "429")
-            try await store.closeLimits([("host.a", .seconds(10))], reason: "less")
+            try await store.closeLimits([("host.a", .seconds(7_200)), ("other", .seconds(3_600))], reason: "429")
+            try await store.closeLimits([("host.a", .seconds(3_600))], reason: "less")
             guard case .closed(let pause) = try await ledger.take(1, of: "host.a", rule: "host.*", by: owner) else {
                 Issue.record("it is open")
                 return
             }
-            #expect(pause > .seconds(90))
+            #expect(pause > .seconds(3_600))
             #expect(try await ledger.take(1, of: "host.b", rule: "host.*", by: owner).units == 1)
             #expect(try await Set(store.limitRules().closed.map(\.name)) == ["host.a", "other"])
             let listed = try #require(try await store.limits().first { $0.name == "host.a" })

@@ -7,7 +7,7 @@ import Testing
 
 /// Workers and dispatchers change the same rows at the same time, in overlapping batches. They cannot deadlock if all of them
 /// lock rows in the same order.
-@Suite("The order in which rows are locked", .timeLimit(.minutes(5)))
+@Suite("The order in which rows are locked", .timeLimit(.minutes(30)))
 struct LockOrderTests {
     private static let keys = (0..<40).map { "k\($0)" }
     private static let rounds = 60

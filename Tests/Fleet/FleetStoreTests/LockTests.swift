@@ -40,9 +40,8 @@ extension LockAnswer {
 
 private func sqlState(_ error: (any Error)?) -> String? { (error as? PostgresError)?.sqlState }
 
-@Suite("Locks", .timeLimit(.minutes(5)))
+@Suite("Locks", .timeLimit(.minutes(30)))
 struct LockTests {
-    private static let long: Duration = .seconds(60)
 
     @Test("The tokens of a lock rise after a release, a wait, a crash, a forced release and an expired lease")
     func tokens() async throws {
@@ -57,16 +56,16 @@ struct LockTests {
             try await ledger.leave("n", 1, by: one)
             #expect(try await ledger.count("gaia.lock") == 0, "a free lock has no row")
             try held(try await ledger.enter("n", 2, by: one))
-            #expect(try await ledger.enter("n", 3, wait: Self.long, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 3, wait: noTimeLimit, by: two) == .waiting)
             try await ledger.leave("n", 2, by: one)
             try held(try await ledger.look("n", 3, by: two))
             try await ledger.bury(two)
             try held(try await ledger.enter("n", 4, by: one))
             _ = try #require(try await store.forceLock("n"))
-            tokens.append(try #require(try await store.tryLock("n", holder: "x", lease: Self.long)))
+            tokens.append(try #require(try await store.tryLock("n", holder: "x", lease: noTimeLimit)))
             try await ledger.pool.script("update gaia.lock set expires_at = now()")
             try held(try await ledger.enter("n", 5, by: one))
-            let number = try await store.queueForLock("n", holder: "x", lease: Self.long, wait: Self.long)
+            let number = try await store.queueForLock("n", holder: "x", lease: noTimeLimit, wait: noTimeLimit)
             try await ledger.leave("n", 5, by: one)
             #expect(try await store.holdsLock("n", number: number))
             tokens.append(number)
@@ -81,11 +80,11 @@ struct LockTests {
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             let (dying, hanging) = (try await ledger.worker("dying"), try await ledger.worker("hanging"))
             #expect(try await ledger.enter("n", 1, by: one).token != nil)
-            #expect(try await ledger.enter("n", 2, wait: Self.long, by: dying) == .waiting)
-            #expect(try await ledger.enter("n", 3, wait: Self.long, by: hanging) == .waiting)
-            #expect(try await ledger.enter("n", 4, wait: Self.long, by: two) == .waiting)
-            #expect(try await ledger.enter("n", 5, wait: Self.long, by: one) == .waiting)
-            #expect(try await ledger.enter("n", 6, wait: Self.long, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: dying) == .waiting)
+            #expect(try await ledger.enter("n", 3, wait: noTimeLimit, by: hanging) == .waiting)
+            #expect(try await ledger.enter("n", 4, wait: noTimeLimit, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 5, wait: noTimeLimit, by: one) == .waiting)
+            #expect(try await ledger.enter("n", 6, wait: noTimeLimit, by: two) == .waiting)
             try await ledger.bury(dying)
             try await ledger.pool.script(
                 """
@@ -109,13 +108,13 @@ struct LockTests {
             let worker = try await ledger.worker()
             let first = try await ledger.enter("n", 1, by: worker)
             #expect(first.token != nil)
-            #expect(try await ledger.enter("n", 1, wait: Self.long, by: worker) == first)
-            for _ in 0..<2 { #expect(try await ledger.enter("n", 2, wait: Self.long, by: worker) == .waiting) }
+            #expect(try await ledger.enter("n", 1, wait: noTimeLimit, by: worker) == first)
+            for _ in 0..<2 { #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: worker) == .waiting) }
             #expect(try await ledger.count("gaia.lock_waiter") == 1)
             try await ledger.leave("n", 1, by: worker)
             let second = try await ledger.look("n", 2, by: worker)
             #expect(second.token != nil)
-            #expect(try await ledger.enter("n", 2, wait: Self.long, by: worker) == second)
+            #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: worker) == second)
         }
     }
 
@@ -125,12 +124,12 @@ struct LockTests {
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             #expect(try await ledger.enter("n", 1, by: one).token != nil)
             #expect(try await ledger.enter("n", 2, by: two) == .refused)
-            #expect(try await ledger.store.tryLock("n", holder: "x", lease: Self.long) == nil)
+            #expect(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit) == nil)
             #expect(try await ledger.count("gaia.lock_waiter") == 0)
-            #expect(try await ledger.enter("n", 3, wait: Self.long, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 3, wait: noTimeLimit, by: two) == .waiting)
             // The holder dies, and the waiting worker has not noticed it yet.
             try await ledger.pool.script("delete from gaia.lock")
-            #expect(try await ledger.store.tryLock("n", holder: "x", lease: Self.long) == nil)
+            #expect(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit) == nil)
             #expect(try await ledger.look("n", 3, by: two).token != nil)
         }
     }
@@ -141,8 +140,8 @@ struct LockTests {
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             #expect(try await ledger.enter("n", 1, by: one).token == 1)
             #expect(try await ledger.enter("free", 2, by: one).token != nil)
-            #expect(try await ledger.enter("n", 3, wait: Self.long, by: one) == .waiting)
-            #expect(try await ledger.enter("n", 4, wait: Self.long, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 3, wait: noTimeLimit, by: one) == .waiting)
+            #expect(try await ledger.enter("n", 4, wait: noTimeLimit, by: two) == .waiting)
             let listener = PostgresListener(
                 configuration: ledger.configuration, channels: [FleetStore.lockChannel(of: two.worker)],
                 logger: Ledger.logger)
@@ -172,7 +171,7 @@ struct LockTests {
         try await Ledger.with { ledger in
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             #expect(try await ledger.enter("n", 1, by: one).token != nil)
-            #expect(try await ledger.enter("n", 2, wait: Self.long, by: two) == .waiting)
+            #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: two) == .waiting)
             #expect(try await ledger.look("n", 2, by: two) == .waiting)
             try await ledger.pool.script("update gaia.worker set lease_until = now() where name = 'one'")
             #expect(try await ledger.look("n", 2, by: two) == .waiting)
@@ -188,7 +187,7 @@ struct LockTests {
                 try await ledger.worker("a"), try await ledger.worker("b"), try await ledger.worker("c"),
             ]
             for (index, worker) in workers.enumerated() {
-                _ = try await ledger.enter("n", Int64(index), wait: Self.long, by: worker)
+                _ = try await ledger.enter("n", Int64(index), wait: noTimeLimit, by: worker)
             }
             let channels = workers.map { FleetStore.lockChannel(of: $0.worker) }
             let listener = PostgresListener(
@@ -199,7 +198,7 @@ struct LockTests {
                 #expect(await heard.next() == .reconnected)
                 try await ledger.leave("n", 0, by: workers[0])
                 #expect(await heard.next() == .message(channel: channels[1], payload: "1"))
-                #expect(try await ledger.enter("n", 7, wait: Self.long, by: workers[2]) == .waiting)
+                #expect(try await ledger.enter("n", 7, wait: noTimeLimit, by: workers[2]) == .waiting)
                 try await ledger.leave("n", 1, by: workers[1])
                 #expect(await heard.next() == .message(channel: channels[2], payload: "2"))
                 let passed = try await ledger.leave("n", 2, by: workers[2])
@@ -226,7 +225,7 @@ struct LockTests {
                     group.addTask {
                         let worker = try await ledger.worker("w\(number)")
                         let questions = names.shuffled().enumerated().map {
-                            LockRequest(name: $1, request: Int64($0), holder: "", wait: Self.long)
+                            LockRequest(name: $1, request: Int64($0), holder: "", wait: noTimeLimit)
                         }
                         // On a busy machine another batch can block a name for long. Request it again.
                         var asked = questions
@@ -261,16 +260,16 @@ struct LockTests {
                 try await session.script("select gaia.lock_try('a', 'careless', interval '1 hour')")
                 let answers = try await ledger.store.requestLocks(
                     ["a", "b"].enumerated().map {
-                        LockRequest(name: $1, request: Int64($0), holder: "", wait: Self.long)
+                        LockRequest(name: $1, request: Int64($0), holder: "", wait: noTimeLimit)
                     }, by: worker)
                 #expect(answers[0] == .busy)
                 #expect(answers[1].token != nil)
                 let error = await #expect(throws: PostgresError.self) {
-                    _ = try await ledger.store.tryLock("a", holder: "x", lease: Self.long)
+                    _ = try await ledger.store.tryLock("a", holder: "x", lease: noTimeLimit)
                 }
                 #expect(sqlState(error) == "55P03")
             }
-            #expect(try await ledger.enter("a", 9, wait: Self.long, by: worker) == .waiting)
+            #expect(try await ledger.enter("a", 9, wait: noTimeLimit, by: worker) == .waiting)
         }
     }
 
@@ -282,11 +281,11 @@ struct LockTests {
             let worker = try await ledger.worker()
             #expect(try await ledger.enter("n", 1, by: worker).token != nil)
             for request in 2...3 {
-                #expect(try await ledger.enter("n", Int64(request), wait: Self.long, by: worker) == .waiting)
+                #expect(try await ledger.enter("n", Int64(request), wait: noTimeLimit, by: worker) == .waiting)
             }
-            #expect(try await ledger.enter("n", 4, wait: Self.long, by: worker) == .crowded)
+            #expect(try await ledger.enter("n", 4, wait: noTimeLimit, by: worker) == .crowded)
             let error = await #expect(throws: PostgresError.self) {
-                _ = try await ledger.store.queueForLock("n", holder: "x", lease: Self.long, wait: Self.long)
+                _ = try await ledger.store.queueForLock("n", holder: "x", lease: noTimeLimit, wait: noTimeLimit)
             }
             #expect(sqlState(error) == "LK002")
             #expect(try await ledger.count("gaia.lock_waiter") == 2)
@@ -299,7 +298,7 @@ struct LockTests {
             let (store, worker) = (ledger.store, try await ledger.worker("w-1"))
             #expect(try await store.forceLock("n") == nil)
             let token = try #require(try await ledger.enter("n", 1, by: worker).token)
-            #expect(try await ledger.enter("n", 2, wait: Self.long, by: worker) == .waiting)
+            #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: worker) == .waiting)
             let record = try #require(try await store.locks().first)
             #expect((record.name, record.token, record.holder, record.worker) == ("n", token, "test/1", "w-1"))
             #expect((record.isLive, record.waiters) == (true, 1))
@@ -316,7 +315,7 @@ struct LockTests {
     }
 }
 
-@Suite("Guarded writes", .timeLimit(.minutes(5)))
+@Suite("Guarded writes", .timeLimit(.minutes(30)))
 struct LockGuardTests {
     private static func check(_ ledger: Ledger, _ token: Int64) async throws {
         try await ledger.pool.withTransaction { try await FleetStore.checkLock("n", token: token, on: $0) }
@@ -335,12 +334,12 @@ struct LockGuardTests {
     func stale() async throws {
         try await Ledger.with { ledger in
             let worker = try await ledger.worker()
-            let released = try #require(try await ledger.store.tryLock("n", holder: "x", lease: .seconds(60)))
+            let released = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
             #expect(try await !Self.isStale(ledger, released))
             #expect(try await Self.isStale(ledger, released + 1))
             #expect(try await ledger.store.unlock("n", token: released))
             #expect(try await Self.isStale(ledger, released))
-            let expired = try #require(try await ledger.store.tryLock("n", holder: "x", lease: .seconds(60)))
+            let expired = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
             try await ledger.pool.script("update gaia.lock set expires_at = now()")
             #expect(try await Self.isStale(ledger, expired))
             let crashed = try #require(try await ledger.enter("n", 1, by: worker).token)
@@ -348,7 +347,7 @@ struct LockGuardTests {
             // Nobody has requested it yet.
             try await ledger.pool.script("update gaia.worker set state = 'gone'")
             #expect(try await Self.isStale(ledger, crashed))
-            let forced = try #require(try await ledger.store.tryLock("n", holder: "x", lease: .seconds(60)))
+            let forced = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
             _ = try await ledger.store.forceLock("n")
             #expect(try await Self.isStale(ledger, forced))
         }
@@ -359,7 +358,7 @@ struct LockGuardTests {
         try await Ledger.with { ledger in
             let (one, two) = (try await ledger.worker("one"), try await ledger.worker("two"))
             let token = try #require(try await ledger.enter("n", 1, by: one).token)
-            #expect(try await ledger.enter("n", 2, wait: .seconds(60), by: two) == .waiting)
+            #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: two) == .waiting)
             try await withThrowingTaskGroup(of: RevokedLock?.self) { group in
                 try await ledger.pool.withTransaction { session in
                     try await FleetStore.checkLock("n", token: token, on: session)
@@ -384,7 +383,7 @@ struct LockGuardTests {
     @Test("A lease can be renewed during a guarded write")
     func renewal() async throws {
         try await Ledger.with { ledger in
-            let token = try #require(try await ledger.store.tryLock("n", holder: "x", lease: .seconds(60)))
+            let token = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
             try await ledger.pool.withTransaction { session in
                 try await FleetStore.checkLock("n", token: token, on: session)
                 #expect(try await ledger.store.renewLock("n", token: token, lease: .seconds(600)))
@@ -393,21 +392,21 @@ struct LockGuardTests {
     }
 }
 
-@Suite("Locks for other services", .timeLimit(.minutes(5)))
+@Suite("Locks for other services", .timeLimit(.minutes(30)))
 struct ForeignLockTests {
     @Test("A service can renew its lease and release the lock once; without a renewal the lease expires")
     func lease() async throws {
         try await Ledger.with { ledger in
             let store = ledger.store
-            let token = try #require(try await store.tryLock("n", holder: "billing", lease: .seconds(60)))
+            let token = try #require(try await store.tryLock("n", holder: "billing", lease: noTimeLimit))
             #expect(try await store.renewLock("n", token: token, lease: .seconds(600)))
             #expect(try await store.locks().map(\.holder) == ["billing"])
-            #expect(try await !store.renewLock("n", token: token + 1, lease: .seconds(60)))
+            #expect(try await !store.renewLock("n", token: token + 1, lease: noTimeLimit))
             try await ledger.pool.script("update gaia.lock set expires_at = now()")
             #expect(
-                try await !store.renewLock("n", token: token, lease: .seconds(60)), "an expired lease cannot be renewed"
+                try await !store.renewLock("n", token: token, lease: noTimeLimit), "an expired lease cannot be renewed"
             )
-            let next = try #require(try await store.tryLock("n", holder: "billing", lease: .seconds(60)))
+            let next = try #require(try await store.tryLock("n", holder: "billing", lease: noTimeLimit))
             #expect(try await !store.unlock("n", token: token))
             #expect(try await store.unlock("n", token: next))
             #expect(try await !store.unlock("n", token: next))
@@ -419,8 +418,8 @@ struct ForeignLockTests {
         try await Ledger.with { ledger in
             let (store, worker) = (ledger.store, try await ledger.worker())
             #expect(try await ledger.enter("n", 1, by: worker).token != nil)
-            let first = try await store.queueForLock("n", holder: "x", lease: .seconds(60), wait: .seconds(60))
-            let second = try await store.queueForLock("n", holder: "y", lease: .seconds(60), wait: .seconds(60))
+            let first = try await store.queueForLock("n", holder: "x", lease: noTimeLimit, wait: noTimeLimit)
+            let second = try await store.queueForLock("n", holder: "y", lease: noTimeLimit, wait: noTimeLimit)
             #expect(try await !store.holdsLock("n", number: first))
             #expect(try await store.unlock("n", token: first), "a waiting request is withdrawn like a lock is released")
             let error = await #expect(throws: PostgresError.self) { _ = try await store.holdsLock("n", number: first) }
@@ -437,7 +436,7 @@ struct ForeignLockTests {
                 try await group.waitForAll()
             }
             #expect(try await store.holdsLock("n", number: second))
-            #expect(try await store.renewLock("n", token: second, lease: .seconds(60)))
+            #expect(try await store.renewLock("n", token: second, lease: noTimeLimit))
         }
     }
 

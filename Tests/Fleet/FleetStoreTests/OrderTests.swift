@@ -220,7 +220,7 @@ struct LostWorkerTests {
             _ = try await ledger.complete("k", owned, .snooze(delay: .seconds(600)))
             let record = try await ledger.record("k")
             #expect((record.state, record.attempt, record.errors) == ("scheduled", 0, "[]"))
-            #expect(try await ledger.scheduledJob("k").map { $0.due > 500_000 } == true)
+            #expect(try await ledger.scheduledJob("k").map { $0.due > 60_000 } == true)
             try await ledger.passTime(of: "k")
             #expect(try await ledger.own("k", by: worker).attempt == 1)
         }

@@ -5,7 +5,7 @@ import PostgresClient
 import Testing
 
 /// Statements are planned when a fleet starts and its tables are empty, and these plans are kept.
-@Suite("Plans made with empty tables", .timeLimit(.minutes(5)))
+@Suite("Plans made with empty tables", .timeLimit(.minutes(30)))
 struct PlanTests {
     private static let jobs = 2_000
     /// The most rows that a statement can read to return ten.

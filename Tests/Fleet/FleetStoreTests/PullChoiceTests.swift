@@ -2,9 +2,10 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
-@Suite("Which task a session gets", .timeLimit(.minutes(5)))
+@Suite("Which task a session gets", .timeLimit(.minutes(30)))
 struct PullChoiceTests {
     @Test("The order is priority, own lesson, lessons of the current hours, age")
     func order() async throws {
@@ -44,7 +45,7 @@ struct PullChoiceTests {
             #expect(try await match(other) == [other.owner.worker])
             try await pull.offer("young", lesson: "l")
             #expect(try await pull.keys(other) == ["old"])
-            _ = try await pull.store.renew(own, lease: .seconds(30), busy: .seconds(600))
+            _ = try await pull.store.renew(own, lease: noTimeLimit, busy: .seconds(600))
             #expect(try await pull.keys(own) == [])
             #expect(try await pull.keys(other) == ["young"])
         }
@@ -180,7 +181,7 @@ struct PullChoiceTests {
                     _ = try await pull.claim(me, request: key)
                     try await pull.store.withdraw(PullRequest(me, id: key, jobsMax: 1))
                     _ = try await pull.store.extend([(claim, 0.5, "half")], by: me)
-                    _ = try await pull.store.renew(me, lease: .seconds(30))
+                    _ = try await pull.store.renew(me, lease: noTimeLimit)
                     _ = try await pull.store.sessions()
                     _ = try await pull.store.rescueClaims(term: pull.term)
                     _ = try await pull.store.returnOffers(term: pull.term, atMost: 10)

@@ -3,7 +3,7 @@ import FleetStore
 import PostgresClient
 import Testing
 
-@Suite("Claims and leases of pull workers", .timeLimit(.minutes(5)))
+@Suite("Claims and leases of pull workers", .timeLimit(.minutes(30)))
 struct PullClaimTests {
     @Test("A repeated request gets the same answer, even after the job has run again")
     func repeats() async throws {

@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import PostgresClient
+import TestSupport
 import Testing
 
 /// A ledger with an intake, a leader and an access token, for tests of pull workers.
@@ -46,7 +47,7 @@ struct PullLedger: Sendable {
         profile.slots = 100
         configure(&profile)
         return PullCaller(
-            accessToken: token.id, owner: try await store.register(profile, with: token, lease: .seconds(30)).owner)
+            accessToken: token.id, owner: try await store.register(profile, with: token, lease: noTimeLimit).owner)
     }
 
     func claim(_ caller: PullCaller, atMost count: Int = 100, request: String? = nil) async throws -> [ClaimID] {

@@ -21,10 +21,10 @@ struct ScheduledJobTests {
                 subject: "s",
                 traceparent: "t", deadline: .seconds(60), attemptsMax: 3, producer: "p")
             #expect(try await ledger.store.nextDue() == nil)
-            let request = ScheduleRequest(job: job, payload: #"{"a":[]}"#, delay: .seconds(600))
+            let request = ScheduleRequest(job: job, payload: #"{"a":[]}"#, delay: .seconds(3_000))
             #expect(try await ledger.store.schedule([request]) == [.scheduled])
             #expect(try await ledger.store.due(atMost: 10).isEmpty)
-            #expect((.seconds(590) ... .seconds(600)).contains(try #require(try await ledger.store.nextDue())))
+            #expect((.seconds(2_000) ... .seconds(3_000)).contains(try #require(try await ledger.store.nextDue())))
             let record = try await ledger.record("k")
             #expect((record.state, record.attempt, record.attemptsMax, record.token) == ("scheduled", 0, 3, 0))
             #expect(record.deadlineAt == nil, "it starts with the first claim")
@@ -47,7 +47,7 @@ struct ScheduledJobTests {
             #expect(try await store.schedule([later("k")]) == [.scheduled])
             #expect(try await store.schedule([later("k", .seconds(1))]) == [.duplicate(.scheduled)])
             #expect(
-                try await ledger.scheduledJob("k").map { $0.due > 500_000 } == true,
+                try await ledger.scheduledJob("k").map { $0.due > 60_000 } == true,
                 "a duplicate does not change the time")
             #expect(try await store.schedule([later("k", payload: "2")]) == [.conflict])
             #expect(try await store.schedule([later("k", type: "test.do.v2")]) == [.conflict])
@@ -139,7 +139,7 @@ struct ScheduledJobTests {
             owned = try await ledger.own("k", by: worker)
             _ = try await ledger.complete("k", owned, .retry(failure, delay: .seconds(600), spendsAttempt: true))
             #expect(try await ledger.store.staged(due, term: term) == 0)
-            #expect(try await ledger.scheduledJob("k").map { $0.due > 500_000 } == true)
+            #expect(try await ledger.scheduledJob("k").map { $0.due > 60_000 } == true)
             #expect(try await ledger.record("k").state == "retrying")
         }
     }

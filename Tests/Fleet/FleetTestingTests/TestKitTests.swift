@@ -49,7 +49,7 @@ private struct Signing: JobMiddleware {
     }
 }
 
-@Suite("FleetTesting", .timeLimit(.minutes(10)))
+@Suite("FleetTesting", .timeLimit(.minutes(30)))
 struct TestKitTests {
     @Test("A job ends in a runner as it ends in a real worker", arguments: [false, true])
     func conformance(timesOut: Bool) async throws {

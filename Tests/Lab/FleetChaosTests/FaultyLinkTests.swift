@@ -5,7 +5,7 @@ import Testing
 
 @testable import FleetChaos
 
-@Suite("A faulty link", .timeLimit(.minutes(10)))
+@Suite("A faulty link", .timeLimit(.minutes(30)))
 struct FaultyLinkTests {
     /// Runs an echo server, and a client that is connected to it through a link.
     private func use(_ body: @escaping @Sendable (FaultyLink, Wire) async throws -> Void) async throws {

@@ -45,7 +45,7 @@ func state(of process: Int32) -> Character? {
 /// Waits for a condition, and records an issue if it does not become true within the time limit.
 func expectEventually(
     _ what: String,
-    within limit: Duration = .seconds(120),
+    within limit: Duration = testTimeout,
     sourceLocation: SourceLocation = #_sourceLocation,
     _ condition: () async throws -> Bool
 ) async throws {

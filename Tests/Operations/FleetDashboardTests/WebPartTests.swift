@@ -3,7 +3,7 @@ import Testing
 
 @testable import FleetDashboard
 
-@Suite("Parts of the web pages", .timeLimit(.minutes(10)))
+@Suite("Parts of the web pages", .timeLimit(.minutes(30)))
 struct WebPartTests {
     @Test("Interpolated text is escaped, also before a combining accent, and is cut by its escaped size")
     func escaping() {

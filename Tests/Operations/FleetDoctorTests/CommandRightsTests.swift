@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// Runs the commands in the table of `docs/roles.md`.
-@Suite("Commands and roles", .timeLimit(.minutes(15)))
+@Suite("Commands and roles", .timeLimit(.minutes(30)))
 struct CommandRightsTests {
     /// A row of the table: a command and the roles that can run it.
     private struct Row {
@@ -143,16 +143,18 @@ private struct Bench {
         var words: [String] = []
         for word in command.split(separator: " ").dropFirst() { words.append(try await filled(String(word), command)) }
         var environment = try environment(role, part ?? role)
+        // Only a command that must fail has to give up.
+        if !mayRun { environment["GAIA_START_WAIT_MS"] = "3000" }
         if command == "gaia web" { environment["GAIA_HTTP_LISTEN"] = "127.0.0.1:0" }
         // HAProxy cannot choose a free port, so it gets a loopback address of its own.
         environment["GAIA_GATEWAY_LISTEN"] = "127.1.\(Int.random(in: 0...255)).\(Int.random(in: 1...254)):18000"
         guard ["gaia worker", "gaia dispatcher", "gaia web", "gaia gateway"].contains(command) else {
-            return try await Program.run(try Program.gaia, words, environment: environment, within: .seconds(120))
+            return try await Program.run(try Program.gaia, words, environment: environment, within: testTimeout)
         }
         // These commands run until they are stopped, so stop them once they are ready.
         let child = try Program.start(try Program.gaia, words, environment: environment)
         if mayRun { #expect(try await child.awaitOutput(containing: " serves", within: testTimeout)) }
-        let status = mayRun ? try await child.stop(grace: .seconds(30)) : await child.exitStatus(within: .seconds(60))
+        let status = mayRun ? try await child.stop(grace: testTimeout) : await child.exitStatus(within: testTimeout)
         if status == nil { try child.signal(SIGKILL) }
         return (try #require(status, "\(command) as \(role) goes on: \(child.capturedOutput)"), child.capturedOutput)
     }
@@ -160,8 +162,7 @@ private struct Bench {
     /// The settings of a role. A server on which it has no user is left out.
     private func environment(_ role: String, _ part: String) throws -> [String: String] {
         var environment = [
-            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_START_WAIT_MS": "3000",
-            "GAIA_HTTP_TOKEN": "a-token-for-tests-only",
+            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_HTTP_TOKEN": "a-token-for-tests-only",
         ]
         if let user = RestrictedUsers.Role(rawValue: role) { environment["GAIA_AMQP_URL"] = try guarded.url(user) }
         if let part = LedgerRoles.Part(rawValue: part) { environment["GAIA_DATABASE_URL"] = try roles.url(part) }

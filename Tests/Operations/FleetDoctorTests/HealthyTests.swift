@@ -8,7 +8,7 @@ import Testing
 
 @testable import FleetDoctor
 
-@Suite("gaia doctor on a healthy deployment", .timeLimit(.minutes(10)))
+@Suite("gaia doctor on a healthy deployment", .timeLimit(.minutes(30)))
 struct HealthyTests {
     /// The settings of `gaia doctor`, with the minimum permissions.
     private func environment(_ deployment: HealthyDeployment, management: String?) throws -> [String: String] {

@@ -2,10 +2,11 @@ import FleetBroker
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 /// Tests `configs/postgresql/roles.sql` with a real database.
-@Suite("Database roles", .timeLimit(.minutes(10)))
+@Suite("Database roles", .timeLimit(.minutes(30)))
 struct RolesTests {
     @Test("Dispatcher and worker can run jobs with their roles, and a monitor can read the ledger")
     func work() async throws {
@@ -29,7 +30,7 @@ struct RolesTests {
                         try Program.gaia, arguments, environment: roles.place.environment.merging(monitor) { $1 })
                     #expect(run.status == .exited(0), "\(arguments): \(run.output)")
                 }
-                for child in [worker, dispatcher] { #expect(try await child.stop(grace: .seconds(30)) == .exited(0)) }
+                for child in [worker, dispatcher] { #expect(try await child.stop(grace: testTimeout) == .exited(0)) }
             }
         }
     }

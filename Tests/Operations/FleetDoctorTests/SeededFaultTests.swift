@@ -171,7 +171,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
     ]
 }
 
-@Suite("Faults in a real deployment", .timeLimit(.minutes(10)))
+@Suite("Faults in a real deployment", .timeLimit(.minutes(30)))
 struct SeededFaultTests {
     private func find(_ seeded: SeededFault) async throws {
         try await HealthyDeployment.use { deployment in

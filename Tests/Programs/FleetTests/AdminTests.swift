@@ -28,7 +28,7 @@ struct AdminPage {
         status: Int, text: String, type: String
     ) {
         let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
-        var request = CurlRequest(url: address + path)
+        var request = CurlRequest(url: address + path, timeout: testTimeout, connectTimeout: testTimeout)
         request.headers = headers + (token.map { [("Authorization", "Bearer \($0)")] } ?? [])
         let response: Result<CurlResponse, any Error>
         do { response = .success(try await curl.perform(request)) } catch { response = .failure(error) }
@@ -43,7 +43,7 @@ struct AdminPage {
     }
 }
 
-@Suite("Health and metrics endpoints", .timeLimit(.minutes(10)))
+@Suite("Health and metrics endpoints", .timeLimit(.minutes(30)))
 struct AdminTests {
     @Test("A worker reports the health of each part, and valid Prometheus metrics")
     func worker() async throws {

@@ -128,7 +128,7 @@ struct BadInput: Sendable, CustomTestStringConvertible {
     ]
 }
 
-@Suite("Bad input", .timeLimit(.minutes(10)))
+@Suite("Bad input", .timeLimit(.minutes(30)))
 struct BadInputTests {
     @Test("A bad message is dead-lettered with a reason, and other jobs are not affected", arguments: BadInput.all)
     func deadLettered(input: BadInput) async throws {

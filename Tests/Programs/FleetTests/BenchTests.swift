@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Runs the benchmarks with very small loads, to test that they work. The speeds mean nothing.
-@Suite("Benchmarks", .serialized, .timeLimit(.minutes(15)))
+@Suite("Benchmarks", .serialized, .timeLimit(.minutes(30)))
 struct BenchTests {
     /// A command, and the paths of numbers in its JSON output that must be positive.
     struct Row: Sendable, CustomTestStringConvertible {
@@ -76,7 +76,7 @@ struct BenchTests {
     func measures(_ row: Row) async throws {
         // A benchmark notices by itself when it makes no progress. Beside other tests it can be ten times slower than alone.
         let (status, output) = try await Program.run(
-            Program.lab, ["bench"] + row.arguments + ["--json"], within: .seconds(600))
+            Program.lab, ["bench"] + row.arguments + ["--json"], within: .seconds(1_500))
         #expect(status == .exited(0), "\(output)")
         // Progress messages come before the JSON.
         let json = try #require(output.range(of: "\n{\n").map { String(output[$0.lowerBound...]) }, "\(output)")
@@ -99,7 +99,7 @@ struct BenchTests {
     @Test("The classroom demo prints a link and an alert, and cleans up after Ctrl-C")
     func classroomDemo() async throws {
         let demo = try Program.start(Program.lab, ["demo", "classroom", "--seconds", "200"])
-        let hasAlert = try await demo.awaitOutput(containing: "Maya is ", within: .seconds(180))
+        let hasAlert = try await demo.awaitOutput(containing: "Maya is ", within: testTimeout)
         try demo.signal(SIGINT)
         let status = await demo.exitStatus(within: testTimeout)
         #expect(hasAlert && status == .exited(0), "\(demo.capturedOutput)")

@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// A real cluster of three nodes with a fleet of real processes.
-@Suite("A RabbitMQ cluster", .serialized, .timeLimit(.minutes(10)))
+@Suite("A RabbitMQ cluster", .serialized, .timeLimit(.minutes(30)))
 struct ClusterTests {
     /// The number of jobs before the node is killed, and after it.
     private static let half = 300
@@ -64,7 +64,7 @@ struct ClusterTests {
     ) async throws {
         let jobs = (0..<2 * Self.half + 30).map {
             Job(
-                type: "api.request.v1", key: "job-\($0)", payload: Array(#"{"url":"\#(target.url)"}"#.utf8),
+                type: "api.request.v1", key: "job-\($0)", payload: target.payload,
                 replyTo: fleet.mailbox.replyQueue)
         }
         let (first, second) = (jobs[..<Self.half], jobs[Self.half..<2 * Self.half])
@@ -98,7 +98,7 @@ struct ClusterTests {
                 try await producers.enqueue(last, on: node)
                 try await expectDone(jobs[...], fleet, target, cluster, children)
             }
-            for child in children { #expect(try await child.stop(grace: .seconds(60)) == .exited(0)) }
+            for child in children { #expect(try await child.stop(grace: testTimeout) == .exited(0)) }
             #expect(try await fleet.leftover(in: queue) == 0)
             #expect(try await place.ready(in: FleetBroker.deadQueue) == 0)
         }

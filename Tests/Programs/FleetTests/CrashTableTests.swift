@@ -9,7 +9,7 @@ import Testing
 
 /// The rows of the crash table in docs/guarantees.md. A real worker process is killed at exactly that step, another one takes
 /// over, and the HTTP server counts the effects.
-@Suite("The crash table", .serialized, .timeLimit(.minutes(10)))
+@Suite("The crash table", .serialized, .timeLimit(.minutes(30)))
 struct CrashTableTests {
     /// A step and the expected result: how often the HTTP server was called, and the token of the last claim.
     struct Row: Sendable, CustomTestStringConvertible {
@@ -21,7 +21,7 @@ struct CrashTableTests {
     }
 
     private func call(_ target: HTTPTarget, _ key: String) -> Job {
-        Job(type: "api.request.v1", key: key, payload: Array(#"{"url":"\#(target.url)"}"#.utf8), replyTo: "reply")
+        Job(type: "api.request.v1", key: key, payload: target.payload, replyTo: "reply")
     }
 
     private func answer(after gate: Gate) -> @Sendable (HTTPTarget.Request) async throws -> Int {
@@ -83,18 +83,26 @@ struct CrashTableTests {
                     let first = try await programs.serve("worker", "first")
                     try await fleet.enqueue([call(target, "k")])
                     try await target.wait(for: "the call") { $0.count == 1 }
-                    // The completion cannot commit while another transaction locks the row.
                     try await fleet.place.withPool { pool in
+                        // The commit waits for a lock of the test. A row lock would not do: the worker gives up on that after a second,
+                        // and if it is killed before its next try, nothing commits.
+                        try await pool.script(
+                            """
+                            create function hold() returns trigger language plpgsql set lock_timeout = 0
+                            as 'begin perform pg_advisory_xact_lock(4711); return null; end';
+                            create constraint trigger hold after update on gaia.job initially deferred
+                            for each row when (new.state = 'succeeded') execute function hold();
+                            """)
                         try await pool.withTransaction { session in
-                            try await session.script("select from gaia.job where key = 'k' for update")
+                            try await session.script("select pg_advisory_xact_lock(4711)")
                             answered.open()
                             let waiting = PostgresStatement(
                                 name: "test-waiting",
                                 sql: """
                                     select count(*) from pg_stat_activity
-                                    where datname = current_database() and wait_event_type = 'Lock'
+                                    where datname = current_database() and wait_event = 'advisory'
                                     """)
-                            try await eventually("the completion to wait for the row") {
+                            try await eventually("the commit to wait") {
                                 // Not in the transaction, which would always see the same snapshot.
                                 try await pool.execute(waiting).first?.get(0, as: Int64.self) == 1
                             }

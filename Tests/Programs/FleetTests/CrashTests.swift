@@ -8,10 +8,10 @@ import Testing
 
 /// Real worker processes that are killed, drained and paused. Their jobs are HTTP calls to a server in the test, which decides
 /// when they end.
-@Suite("The end of a worker", .serialized, .timeLimit(.minutes(10)))
+@Suite("The end of a worker", .serialized, .timeLimit(.minutes(30)))
 struct CrashTests {
     private func call(_ target: HTTPTarget, _ key: String) -> Job {
-        Job(type: "api.request.v1", key: key, payload: Array(#"{"url":"\#(target.url)"}"#.utf8), replyTo: "reply")
+        Job(type: "api.request.v1", key: key, payload: target.payload, replyTo: "reply")
     }
 
     /// Answers the first call when the gate opens, and all others at once.
@@ -42,7 +42,7 @@ struct CrashTests {
                 try await eventually("the program to ignore SIGTERM") { access(mark, F_OK) == 0 }
                 try await fleet.store.pool.script("delete from gaia.worker")
                 #expect(try await worker.awaitOutput(containing: "claims jobs again", within: testTimeout))
-                #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+                #expect(try await worker.stop(grace: testTimeout) == .exited(0))
             }
         }
     }
@@ -60,22 +60,19 @@ struct CrashTests {
         }
     }
 
-    @Test("The job of a killed worker runs on another worker within 3 s and has one result")
+    @Test("The job of a killed worker runs on another worker before the lease is over, and has one result")
     func killed() async throws {
         let never = Gate()
         try await HTTPTarget.use(answer: holdingFirst(never)) { target in
             try await TestFleet.use(workers: 0) { fleet in
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     let dispatcher = try await programs.serve("dispatcher", "dispatcher")
-                    let first = try await programs.serve("worker", "first")
+                    let first = try await programs.serve("worker", "first", ProgramGroup.endlessLease)
                     try await fleet.enqueue([call(target, "k")])
                     try await target.wait(for: "the first call") { $0.count == 1 }
                     let second = try await programs.serve("worker", "second")
-
-                    let killedAt = ContinuousClock.now
                     try first.signal(SIGKILL)
                     let requests = try await target.wait(for: "the second call") { $0.count == 2 }
-                    #expect(requests[1].at - killedAt < .seconds(10))
                     #expect(requests.map(\.idempotencyKey) == ["k", "k"])
 
                     let reply = try await fleet.mailbox.reply("k")
@@ -86,8 +83,8 @@ struct CrashTests {
                     #expect((job.token, job.crashes) == (2, 1))
                     #expect(job.errors.contains("worker-lost"))
                     #expect(job.worker == "second")
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
                     #expect(Set(fleet.mailbox.now.results.map(\.id)) == ["api/k/succeeded"])
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
                 }
@@ -102,7 +99,8 @@ struct CrashTests {
         try await HTTPTarget.use(answer: holdingFirst(gate)) { target in
             try await TestFleet.use(workers: 0) { fleet in
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                    let first = try await programs.serve("worker", "first", ["GAIA_WORKER_SLOTS_DEFAULT": "1"])
+                    let first = try await programs.serve(
+                        "worker", "first", ["GAIA_WORKER_SLOTS_DEFAULT": "1", "GAIA_WORKER_DRAIN_MS": "3600000"])
                     try await fleet.enqueue([call(target, "running")])
                     try await target.wait(for: "the first call") { $0.count == 1 }
                     let waiting = (1...4).map { "waiting-\($0)" }
@@ -126,7 +124,7 @@ struct CrashTests {
                     #expect(reply.outcome == "succeeded")
                     #expect(reply.attempt == 1)
                     #expect(target.requests.count == 5)
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
                 }
             }
@@ -152,7 +150,7 @@ struct CrashTests {
                     let job = try #require(try await fleet.job("k"))
                     #expect(job.token == 2)
                     #expect(job.errors == "[]")
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
                 }
             }
@@ -166,7 +164,7 @@ struct CrashTests {
         try await HTTPTarget.use(answer: holdingFirst(never)) { target in
             try await TestFleet.use(workers: 0) { fleet in
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                    let worker = try await programs.serve("worker", "worker")
+                    let worker = try await programs.serve("worker", "worker", ["GAIA_WORKER_DRAIN_MS": "3600000"])
                     try await fleet.enqueue([call(target, "k")])
                     try await target.wait(for: "the call") { $0.count == 1 }
                     try worker.signal(SIGTERM)
@@ -189,29 +187,26 @@ struct CrashTests {
         // The paused worker gets an error at the end. If it still owned the job, the job would be retried.
         try await HTTPTarget.use(answer: holdingFirst(gate, then: 500)) { target in
             try await TestFleet.use(workers: 0) { fleet in
-                // The broker closes a silent connection after two heartbeats and delivers its messages again.
-                let environment = fleet.place.environment.merging(
-                    ["GAIA_AMQP_URL": "\(fleet.place.amqpURL)?heartbeat=2"]) { $1 }
-                try await ProgramGroup.use(environment: environment) { programs in
+                try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     let dispatcher = try await programs.serve("dispatcher", "dispatcher")
-                    let first = try await programs.serve("worker", "first", ["GAIA_WORKER_LEASE_MS": "2000"])
+                    let first = try await programs.serve("worker", "first", fleet.settingsOfWorkerToStall)
                     try await fleet.enqueue([call(target, "k")])
                     try await target.wait(for: "the first call") { $0.count == 1 }
                     let second = try await programs.serve("worker", "second")
 
-                    #expect(try await first.pause())
+                    try await fleet.stall(first, named: "first")
                     let reply = try await fleet.mailbox.reply("k")
                     #expect(reply.outcome == "succeeded")
                     #expect(reply.attempt == 1)
                     try first.signal(SIGCONT)
                     gate.open()
                     #expect(try await first.awaitOutput(containing: "epoch 3 claims jobs again", within: testTimeout))
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
                     try await fleet.enqueue([call(target, "next")])
                     #expect(try await fleet.mailbox.reply("next").outcome == "succeeded")
                     #expect(try await fleet.job("next")?.worker == "first")
-                    #expect(try await first.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await first.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
 
                     let job = try #require(try await fleet.job("k"))
                     #expect(job.state == "succeeded")

@@ -10,7 +10,7 @@ import Testing
 
 @testable import FleetChaos
 
-@Suite("The dashboard", .serialized, .timeLimit(.minutes(15)))
+@Suite("The dashboard", .serialized, .timeLimit(.minutes(30)))
 struct DashboardTests {
     private static let patient = ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]
     private static let hostile = "'\"></textarea><script>alert(1)</script><img src=x>\u{202E}שלום"

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// `gaia dead` with a fleet of real processes.
-@Suite("Dead letters", .timeLimit(.minutes(10)))
+@Suite("Dead letters", .timeLimit(.minutes(30)))
 struct DeadTests {
     private struct Group: Decodable {
         let group, type, cause, message: String
@@ -24,7 +24,7 @@ struct DeadTests {
         _ fleet: TestFleet, _ arguments: String...
     ) async throws -> (status: Int32, output: String) {
         let (status, output) = try await Program.run(
-            try Program.gaia, ["dead"] + arguments, environment: fleet.place.environment, within: .seconds(120))
+            try Program.gaia, ["dead"] + arguments, environment: fleet.place.environment, within: testTimeout)
         guard case .exited(let code) = status else { throw WaitTimeout("gaia dead \(arguments) ended by \(status)") }
         return (code, output)
     }

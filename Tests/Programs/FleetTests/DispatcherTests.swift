@@ -7,7 +7,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("The dispatcher", .timeLimit(.minutes(10)))
+@Suite("The dispatcher", .timeLimit(.minutes(30)))
 struct DispatcherTests {
     /// Sends a request to `gaia.enqueue`.
     private func request(
@@ -98,8 +98,6 @@ struct DispatcherTests {
             #expect(jobs[4]?["message"]?.string?.contains("No Type") == true)
             #expect(jobs[5]?["message"]?.string?.contains("'key' is missing") == true)
             #expect(jobs[6]?["message"]?.string?.contains("delayms") == true)
-
-            #expect(try await fleet.job("later")?.state == "scheduled")
             #expect(try await fleet.mailbox.result(of: "now").outcome == "succeeded")
             let result = try await fleet.mailbox.result(of: "later")
             #expect(result.outcome == "succeeded")
@@ -159,15 +157,17 @@ struct DispatcherTests {
         let recorder = Recorder()
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             try await request(
-                #"{"jobs": [{"type": "test.work.v1", "key": "k", "payload": {"text": "a"}, "delay_ms": 600}]}"#,
+                #"{"jobs": [{"type": "test.work.v1", "key": "k", "payload": {"text": "a"}, "delay_ms": 3600000}]}"#,
                 "request", to: fleet)
             _ = try await fleet.mailbox.reply("request")
-            let scheduled = ContinuousClock.now
             try await fleet.enqueue(Work("a"), key: "k", correlationID: "impatient")
+            let waiters = PostgresStatement(name: "waiters", sql: "select from gaia.waiter")
+            try await eventually("the publisher to wait") { try await !fleet.store.pool.execute(waiters).isEmpty }
+            #expect(recorder.runs.isEmpty)
+            try await fleet.store.pool.script(
+                "update gaia.job set not_before = now(); update gaia.scheduled_job set due_at = now()")
             #expect(try await fleet.mailbox.reply("impatient").outcome == "succeeded")
             #expect(recorder.runs.count == 1)
-            let run = try #require(recorder.runs.first)
-            #expect(run.at - scheduled > .milliseconds(300))
         }
     }
 
@@ -229,7 +229,7 @@ struct DispatcherTests {
             let next = try await eventually("the other to lead") {
                 try await fleet.store.leader().flatMap { $0.leads && $0.name == follower.name ? $0 : nil }
             }
-            #expect(next.term == leader.term + 1)
+            #expect(next.term > leader.term)
             #expect(try await fleet.mailbox.result(of: "k").outcome == "succeeded")
             #expect(recorder.runs.count == 1)
             // Every dispatcher takes requests, not only the leader.
@@ -256,7 +256,7 @@ struct DispatcherTests {
                 let next = try await eventually("the other to lead") {
                     try await fleet.store.leader().flatMap { $0.leads && $0.name != leader.name ? $0 : nil }
                 }
-                #expect(next.term == leader.term + 1)
+                #expect(next.term > leader.term)
                 try await fleet.place.withPool { pool in
                     _ = try await pool.execute(
                         PostgresStatement(

@@ -3,7 +3,7 @@ import FleetTestKit
 import Testing
 
 /// Handlers' results are shown and passed on exactly as written, without changes by Swift's JSON coders.
-@Suite("Exact JSON", .timeLimit(.minutes(10)))
+@Suite("Exact JSON", .timeLimit(.minutes(30)))
 struct ExactJSONTests {
     private struct Yield: JobParameters {
         static let type: JobType = "test.yield.v1"

@@ -4,7 +4,7 @@ import Glibc
 import TestSupport
 import Testing
 
-@Suite("The example service", .timeLimit(.minutes(10)))
+@Suite("The example service", .timeLimit(.minutes(30)))
 struct ExampleServiceTests {
     @Test("It runs its job, rejects an invalid payload, and drains")
     func greets() async throws {
@@ -26,7 +26,7 @@ struct ExampleServiceTests {
             let refusal = try await fleet.mailbox.reply("nobody")
             #expect(refusal.document["data"]?["reason"] == .string("invalid-parameters"))
             #expect(refusal.document["data"]?["message"]?.string?.contains("1 to 100 characters") == true)
-            #expect(try await service.stop(grace: .seconds(30)) == .exited(0))
+            #expect(try await service.stop(grace: testTimeout) == .exited(0))
             #expect(try await fleet.leftover(in: "gaia.jobs.hello") == 0)
         }
     }

@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 
 /// Every answer of `gaia job explain`, each in a real situation.
-@Suite("Explaining a job", .timeLimit(.minutes(10)))
+@Suite("Explaining a job", .timeLimit(.minutes(30)))
 struct ExplainTests {
     @Test("All times of a job have one form, whatever time zone the session had that wrote them")
     func times() async throws {

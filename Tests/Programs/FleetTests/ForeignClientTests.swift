@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("A client in another language", .timeLimit(.minutes(10)))
+@Suite("A client in another language", .timeLimit(.minutes(30)))
 struct ForeignClientTests {
     /// A Python interpreter with pika.
     private static func python() async throws -> String {

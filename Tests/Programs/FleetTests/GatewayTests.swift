@@ -1,22 +1,26 @@
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
 /// The checks are in `Resources/gateway-clients.py`, which runs `gaia gateway` with the real HAProxy.
-@Suite("The gateway", .timeLimit(.minutes(10)))
+@Suite("The gateway", .timeLimit(.minutes(30)))
 struct GatewayTests {
     private func run(_ scenario: String) async throws {
         try await Isolated.use { place in
             let run = try await Program.run(
                 ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",
                 ["\(Program.root)/Tests/Programs/FleetTests/Resources/gateway-clients.py", try Program.gaia, scenario],
-                environment: place.environment, within: .seconds(400))
+                environment: place.environment, within: testTimeout * 4)
             #expect(run.status.isSuccess, "\(run.output)")
         }
     }
 
-    @Test("Requests reach the right route, and forged, ambiguous, slow and oversize ones reach no service")
+    @Test("Requests reach the right route, and forged, ambiguous and oversize ones reach no service")
     func requests() async throws { try await run("requests") }
+
+    @Test("A slow request reaches no service, and a silent service causes an error")
+    func timeLimits() async throws { try await run("time_limits") }
 
     @Test("Only valid user tokens pass, over TLS, and a certificate is renewed while it runs")
     func tokens() async throws { try await run("tokens") }

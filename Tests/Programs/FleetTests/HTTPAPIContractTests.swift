@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// The OpenAPI document against the service itself.
-@Suite("HTTP API: OpenAPI document", .timeLimit(.minutes(25)))
+@Suite("HTTP API: OpenAPI document", .timeLimit(.minutes(30)))
 struct HTTPAPIContractTests {
     /// A Python interpreter with schemathesis.
     private static func python() async throws -> String {
@@ -46,14 +46,14 @@ struct HTTPAPIContractTests {
                     "--include-tag-regex", "^(\(tags.joined(separator: "|")))$", "--phases",
                     isPull ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
                     "--checks", "all", "--max-examples", "20", "--seed", "1", "--generation-database", "none",
-                    "--request-timeout", "60", "--no-color",
+                    "--request-timeout", "240", "--no-color",
                 ],
                 // All its files go there.
                 environment: [
                     "HOME": directory, "HYPOTHESIS_STORAGE_DIRECTORY": directory,
                     "SCHEMATHESIS_HOOKS": "\(Program.root)/Tests/Programs/FleetTests/Resources/schemathesis_hooks.py",
                     "PYTHONDONTWRITEBYTECODE": "1", "PULL_WORKER": "\(worker.id)",
-                ], within: .seconds(1_200))
+                ], within: .seconds(1_700))
             #expect(run.status.isSuccess, "\(run.output)")
             #expect(run.output.contains("Tested: \(operations)"), "\(run.output)")
             let log = fleet.servers[0].process.capturedOutput

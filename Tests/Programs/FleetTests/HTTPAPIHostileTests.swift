@@ -6,7 +6,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("HTTP API: invalid requests and slow clients", .timeLimit(.minutes(10)))
+@Suite("HTTP API: invalid requests and slow clients", .timeLimit(.minutes(30)))
 struct HTTPAPIHostileTests {
     /// A request and its correct status codes.
     struct Attack: Sendable {
@@ -143,9 +143,8 @@ struct HTTPAPIHostileTests {
                 #expect(try await RawHTTP.exchange([], port: port) == "")
                 #expect(try await RawHTTP.exchange(Array("GET /healthz HTT".utf8), port: port) == "")
             }
-            // Long enough that this timeout does not end the requests that wait for a body, even on a busy machine.
             try await HTTPInProcess.use(place) { configuration in
-                configuration.idleTimeout = .seconds(30)
+                configuration.idleTimeout = noTimeLimit
                 configuration.bodyTimeout = .milliseconds(100)
             } _: { address in
                 let port = UInt16(address.port)
@@ -176,8 +175,8 @@ struct HTTPAPIHostileTests {
         try await Isolated.use { place in
             try await HTTPInProcess.use(place) { configuration in
                 configuration.bodyBytesMax = length
-                configuration.idleTimeout = .seconds(120)
-                configuration.bodyTimeout = .seconds(60)
+                configuration.idleTimeout = noTimeLimit
+                configuration.bodyTimeout = noTimeLimit
             } _: { (address: HTTPAddress) async throws -> Void in
                 let port = UInt16(address.port)
                 func head(_ length: Int) -> String {
@@ -212,7 +211,7 @@ struct HTTPAPIHostileTests {
     }
 }
 
-@Suite("HTTP API: broker or database unavailable", .timeLimit(.minutes(10)))
+@Suite("HTTP API: broker or database unavailable", .timeLimit(.minutes(30)))
 struct HTTPAPIOutageTests {
     /// An address where no server listens.
     private static let nowhere = "127.0.0.1:1"
@@ -264,31 +263,35 @@ struct HTTPAPIOutageTests {
 
     @Test("Without the broker only requests that need it get 'try again later'")
     func broker() async throws {
-        try await Isolated.use { place in
-            try await place.withStore { try await $0.remember(subsystems: ["test"]) }
-            let away = try AMQPConfiguration(url: "amqp://gaia:secret@\(Self.nowhere)/")
-            try await HTTPInProcess.use(place) { configuration in
-                configuration.amqp = away
-                configuration.backendTimeout = .milliseconds(200)
-            } _: { address in
-                try await HTTPClient.use { http in
-                    let answers = try await ask(address, http)
-                    for what in ["now", "many", "wait", "show and wait"] {
-                        let answer = try #require(answers[what])
-                        #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
+        let away = try AMQPConfiguration(url: "amqp://gaia:secret@\(Self.nowhere)/")
+        let expected = ["later": 202, "show": 404, "schedules": 200, "cancel": 200, "remove": 404, "health": 200]
+        // The broker and the database have the same limit.
+        try await withRisingLimit(from: .milliseconds(200), until: "the database to answer") { limit in
+            try await Isolated.use { place in
+                try await place.withStore { try await $0.remember(subsystems: ["test"]) }
+                var answers: [String: HTTPAnswer] = [:]
+                try await HTTPInProcess.use(place) { configuration in
+                    configuration.amqp = away
+                    configuration.backendTimeout = limit
+                } _: { address in
+                    try await HTTPClient.use { answers = try await ask(address, $0) }
+                }
+                guard !expected.keys.contains(where: { answers[$0]?.status == 503 }),
+                    answers["now"]?.json["outcome"] == .string("failed")
+                else { return false }
+                for (what, status) in expected { #expect(answers[what]?.status == status, "\(what)") }
+                for what in ["now", "many", "wait", "show and wait"] {
+                    let answer = try #require(answers[what])
+                    #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
+                }
+                try await place.withStore { store in
+                    var states: [String?] = []
+                    for key in ["later", "now", "wait"] {
+                        states.append(try await store.job(key, subsystem: "test").first?.state)
                     }
-                    #expect(answers["now"]?.json["outcome"] == .string("failed"))
-                    let statuses = answers.mapValues(\.status)
-                    #expect(statuses["later"] == 202 && statuses["show"] == 404 && statuses["schedules"] == 200)
-                    #expect(statuses["cancel"] == 200 && statuses["remove"] == 404 && statuses["health"] == 200)
+                    #expect(states == ["scheduled", nil, nil])
                 }
-            }
-            try await place.withStore { store in
-                var states: [String?] = []
-                for key in ["later", "now", "wait"] {
-                    states.append(try await store.job(key, subsystem: "test").first?.state)
-                }
-                #expect(states == ["scheduled", nil, nil])
+                return true
             }
         }
     }

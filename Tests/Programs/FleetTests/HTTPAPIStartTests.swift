@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("HTTP API: settings", .timeLimit(.minutes(10)))
+@Suite("HTTP API: settings", .timeLimit(.minutes(30)))
 struct HTTPAPIStartTests {
     /// The exit statuses that `gaia --help` lists.
     private static let (unavailable, configuration): (Int32, Int32) = (69, 78)
@@ -96,7 +96,7 @@ struct HTTPAPIStartTests {
             let didListen = try await child.awaitOutput(
                 containing: "http listens on 127.0.0.1:", within: testTimeout)
             #expect(didListen, "\(child.capturedOutput)")
-            #expect(try await child.stop(grace: .seconds(60)) == .exited(0), "\(child.capturedOutput)")
+            #expect(try await child.stop(grace: testTimeout) == .exited(0), "\(child.capturedOutput)")
         }
     }
 
@@ -104,12 +104,12 @@ struct HTTPAPIStartTests {
     func othersServers() async throws {
         let servers = ["--directory", "/var/tmp/gaia-test-up-\(UUID().uuidString)"]
         func gaia(_ arguments: String...) async throws -> ChildProcess.ExitStatus {
-            try await Program.run(try Program.lab, arguments + servers, within: .seconds(240)).status
+            try await Program.run(try Program.lab, arguments + servers, within: testTimeout * 2).status
         }
         #expect(try await gaia("stack", "up") == .exited(0))
         let up = try Program.start(try Program.lab, ["up"] + servers)
         #expect(try await up.awaitOutput(containing: "Try: ", within: testTimeout), "\(up.capturedOutput)")
-        #expect(try await up.stop(grace: .seconds(60)) == .exited(0), "\(up.capturedOutput)")
+        #expect(try await up.stop(grace: testTimeout) == .exited(0), "\(up.capturedOutput)")
         #expect(try await gaia("stack", "status") == .exited(0))
         #expect(try await gaia("stack", "down", "--remove") == .exited(0))
     }

@@ -126,7 +126,8 @@ struct HTTPClient: Sendable {
         if body != nil, let contentType { fields.append(("Content-Type", contentType)) }
         // Much longer than any request that waits, so only a request that hangs reaches it.
         let request = CurlRequest(
-            method: method, url: url, headers: fields, body: body.map { Array($0.utf8) }, timeout: .seconds(120))
+            method: method, url: url, headers: fields, body: body.map { Array($0.utf8) }, timeout: testTimeout,
+            connectTimeout: testTimeout)
         let response = try await curl.perform(request)
         return HTTPAnswer(response: response, json: (try? JSONValue(response.body)) ?? .null)
     }
@@ -174,6 +175,7 @@ enum HTTPInProcess {
             address: HTTPAddress(host: "127.0.0.1", port: 0), token: try BearerToken(HTTPFleet.token), amqp: place.amqp,
             database: place.database, name: "in-process")
         configuration.awaitsServers = false
+        configuration.backendTimeout = testTimeout
         configure(&configuration)
         let address = ObservedValue<HTTPAddress?>(nil)
         let service = HTTPService(configuration, logger: testLogger) { bound in address.update { $0 = bound } }

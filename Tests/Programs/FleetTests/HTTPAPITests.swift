@@ -6,7 +6,7 @@ import FleetTestKit
 import PostgresClient
 import Testing
 
-@Suite("HTTP API", .timeLimit(.minutes(10)))
+@Suite("HTTP API", .timeLimit(.minutes(30)))
 struct HTTPAPITests {
     @Test("A job can be enqueued and shown. The same job again is a duplicate, another one with its key is a conflict")
     func one() async throws {

@@ -4,7 +4,7 @@ import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("HTTP API: waiting for a result", .timeLimit(.minutes(10)))
+@Suite("HTTP API: waiting for a result", .timeLimit(.minutes(30)))
 struct HTTPAPIWaitTests {
     /// Jobs that run until the gate opens.
     private func gated(_ recorder: Recorder, _ gate: Gate) -> JobDefinition {

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Text from jobs, workers and messages, printed on an operator's terminal.
-@Suite("Text that attacks a terminal", .timeLimit(.minutes(10)))
+@Suite("Text that attacks a terminal", .timeLimit(.minutes(30)))
 struct HostileTextTests {
     /// Sets the window title, hides the following text, changes the writing direction, and adds a line.
     private static let hostile =
@@ -95,7 +95,7 @@ struct HostileTextTests {
 
             for command in Self.commands {
                 let output = try await Program.run(
-                    try Program.gaia, command, environment: fleet.place.environment, within: .seconds(120)
+                    try Program.gaia, command, environment: fleet.place.environment, within: testTimeout
                 ).output
                 #expect(!output.isEmpty, "\(command)")
                 #expect(Self.raw(output) == [], "\(command): \(output.debugDescription)")

@@ -3,7 +3,7 @@ import FleetModel
 import FleetTestKit
 import Testing
 
-@Suite("The path of a job", .timeLimit(.minutes(10)))
+@Suite("The path of a job", .timeLimit(.minutes(30)))
 struct JobPathTests {
     @Test("A job published over AMQP has its result on gaia.results and in the reply_to queue")
     func typedJob() async throws {

@@ -6,7 +6,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Types and subsystems of other services", .timeLimit(.minutes(10)))
+@Suite("Types and subsystems of other services", .timeLimit(.minutes(30)))
 struct KnownTypesTests {
 
     private func gaia(_ fleet: TestFleet, _ arguments: String...) async throws -> (status: Int32?, output: String) {
@@ -115,7 +115,7 @@ struct KnownTypesTests {
             #expect(isReady, "\(service.capturedOutput)")
             let early = try await gaia(fleet, "topology", "remove", "hello")
             #expect(early.status == 65 && early.output.contains("serves it"), "\(early.output)")
-            #expect(try await service.stop(grace: .seconds(30)) == .exited(0))
+            #expect(try await service.stop(grace: testTimeout) == .exited(0))
 
             let (_, enqueued) = try await gaia(
                 fleet, "enqueue", "--type", "hello.greet.v1", "--key", "ada", "--payload", #"{"name": "Ada"}"#)

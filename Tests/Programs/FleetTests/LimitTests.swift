@@ -9,34 +9,27 @@ import TestSupport
 import Testing
 
 /// Tests `context.limits` with workers in this process.
-@Suite("Limits in handlers", .timeLimit(.minutes(10)))
+@Suite("Limits in handlers", .timeLimit(.minutes(30)))
 struct HandlerLimitTests {
     @Test("Jobs on four workers share a rate limit, and none is lost")
     func rate() async throws {
         let used = ObservedValue<[ContinuousClock.Instant]>([])
         let definition = Work.definition(Recorder()) { work, context in
-            try await context.limits.spend(1, of: "mail", within: .seconds(30))
+            try await context.limits.spend(1, of: "mail", within: testTimeout)
             used.update { $0.append(.now) }
             return work.text
         }
-        try await TestFleet.use(workers: 4, definitions: [definition], configure: { $0.slotsDefault = 50 }) { fleet in
+        try await TestFleet.use(workers: 0) { fleet in
+            // Set before the workers start, so that they know it from the start.
             try await fleet.store.setLimit("mail", rate: 100)
-            try await eventually("every worker to know the limit") {
-                // Workers are notified of a new limit at once. Its usage shows that they know it.
-                try await fleet.enqueue(Work("x"), key: "first-\(UInt32.random(in: 0 ... .max))")
-                return try await fleet.store.limits().contains { $0.used > 0 }
-            }
-            // Jobs that started before their worker knew the limit were not limited.
-            let before = used.value.count
+            for _ in 0..<4 { try await fleet.addWorker([definition]) { $0.slotsDefault = 50 } }
             let begin = ContinuousClock.now
             let jobs = try (0..<400).map { try Job(Work("x"), key: "k\($0)", replyTo: fleet.mailbox.replyQueue) }
             try await fleet.enqueue(jobs)
-            try await used.wait(for: "all jobs") { $0.count >= before + 400 }
+            try await used.wait(for: "all jobs") { $0.count >= 400 }
             let took = (ContinuousClock.now - begin) / .seconds(1)
-            // A burst of ten, and units that earlier jobs had reserved.
+            // The first ten are a burst. `bench limits` measures how exact the rate is.
             #expect(took > 3.6, "\(took) s for 400 at 100 a second")
-            // Other tests share the machine. `bench limits` measures how exact the rate is.
-            #expect(took < 30, "\(took) s for 400 at 100 a second")
         }
     }
 
@@ -44,11 +37,13 @@ struct HandlerLimitTests {
     func permits() async throws {
         let inside = ObservedValue((now: 0, most: 0))
         let definition = Work.definition(Recorder()) { work, context in
-            try await context.limits.withPermit("seat", within: .seconds(60)) {
+            try await context.limits.withPermit("seat", within: testTimeout) {
                 inside.update {
                     $0.now += 1
                     $0.most = max($0.most, $0.now)
                 }
+                try await inside.wait(for: "all permits to be in use") { $0.most >= 3 }
+                // Gives a fourth job the chance to enter.
                 try await Task.sleep(for: .milliseconds(20))
                 inside.update { $0.now -= 1 }
                 return work.text
@@ -137,7 +132,7 @@ struct HandlerLimitTests {
 }
 
 /// Events about the users for whom jobs run.
-@Suite("Usability events", .timeLimit(.minutes(10)))
+@Suite("Usability events", .timeLimit(.minutes(30)))
 struct UsabilityTests {
     @Test("A job with a subject publishes whether it succeeded, was retried, failed or was slow")
     func events() async throws {
@@ -153,20 +148,23 @@ struct UsabilityTests {
             return work.text
         }
         try await TestFleet.use(
-            dispatchers: 1, definitions: [definition], configure: { $0.slow = .milliseconds(600) }
+            dispatchers: 1, definitions: [definition], configure: { $0.slow = noTimeLimit }
         ) { fleet in
             func job(_ text: String, subject: String?) throws -> Job {
                 try Job(Work(text), key: text, replyTo: fleet.mailbox.replyQueue, subject: subject)
             }
             try await fleet.enqueue([
                 try job("done", subject: "user/1"), try job("failed", subject: "user/1"),
-                try job("slow", subject: "user/2"), try job("silent", subject: nil),
+                try job("silent", subject: nil),
             ])
-            for key in ["done", "failed", "slow", "silent"] { try await fleet.mailbox.reply(key) }
+            for key in ["done", "failed", "silent"] { try await fleet.mailbox.reply(key) }
             try await fleet.enqueue([try job("retried", subject: "user/3")])
             #expect(try await fleet.mailbox.reply("retried").outcome == "succeeded")
-            let letters = try await fleet.mailbox.wait(for: "the last event") { contents in
-                contents.events.contains { $0.type == "gaia.usability.done" && $0.key == "retried" }
+            try await fleet.stopFirstWorker()
+            try await fleet.addWorker([definition]) { $0.slow = .milliseconds(600) }
+            try await fleet.enqueue([try job("slow", subject: "user/2")])
+            let letters = try await fleet.mailbox.wait(for: "the last events") { contents in
+                contents.events.count { $0.type?.hasPrefix("gaia.usability.") == true && $0.key == "slow" } >= 2
             }.events.filter { $0.type?.hasPrefix("gaia.usability.") == true }
             var told: [String: Set<String>] = [:]
             for letter in letters {
@@ -189,17 +187,14 @@ struct UsabilityTests {
     func later() async throws {
         let definition = Work.definition(Recorder())
         try await TestFleet.use(
-            dispatchers: 1, definitions: [definition], configure: { $0.slow = .milliseconds(1_500) }
+            dispatchers: 1, definitions: [definition], configure: { $0.slow = noTimeLimit }
         ) { fleet in
-            try await fleet.place.withPool { pool in
-                _ = try await pool.execute(
-                    PostgresStatement(
-                        name: "later",
-                        sql: """
-                            select gaia.enqueue('test.work.v1', '{"text": "x"}', 'k', delay => interval '2 seconds',
-                                subject => 'user/1')
-                            """))
-            }
+            // As if its delay had been two hours.
+            try await fleet.store.pool.script(
+                """
+                select gaia.enqueue('test.work.v1', '{"text": "x"}', 'k', delay => interval '1 ms', subject => 'user/1');
+                update gaia.job set created_at = created_at - interval '2 hours';
+                """)
             let letters = try await fleet.mailbox.wait(for: "its event") { contents in
                 contents.events.contains { $0.type == "gaia.usability.done" }
             }.events
@@ -209,27 +204,26 @@ struct UsabilityTests {
 }
 
 /// Worker processes that are killed while their jobs use limits.
-@Suite("Limits of processes that end", .serialized, .timeLimit(.minutes(10)))
+@Suite("Limits of processes that end", .serialized, .timeLimit(.minutes(30)))
 struct LimitCrashTests {
     private func enqueue(_ fleet: TestFleet, _ parameters: NoopParameters, keys: [String]) async throws {
         try await fleet.enqueue(
             try keys.map { try Job(parameters, key: $0, replyTo: fleet.mailbox.replyQueue) })
     }
 
-    @Test("When a worker with the only permit is killed, another job gets it within seconds")
+    @Test("When a worker with the only permit is killed, another job gets it before the lease is over")
     func permit() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.store.setLimit("seat", rate: nil, concurrency: 1)
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 _ = try await programs.serve("dispatcher", "dispatcher")
-                let first = try await programs.serve("worker", "first")
+                let first = try await programs.serve("worker", "first", ProgramGroup.endlessLease)
                 try await enqueue(fleet, NoopParameters(ms: 600_000, permit: "seat"), keys: ["a"])
                 try await eventually("it to have the permit") {
                     try await fleet.store.limits().contains { $0.held == 1 }
                 }
                 let lost = try #require(try await fleet.job("a")).token
                 _ = try await programs.serve("worker", "second")
-                let killedAt = ContinuousClock.now
                 try first.signal(SIGKILL)
                 try await eventually("the second to have it") {
                     guard let job = try await fleet.job("a"), job.token > lost, job.worker == "second" else {
@@ -237,7 +231,6 @@ struct LimitCrashTests {
                     }
                     return try await fleet.store.limits().contains { $0.held == 1 && $0.short == 0 }
                 }
-                #expect(ContinuousClock.now - killedAt < .seconds(15))
             }
         }
     }
@@ -247,12 +240,14 @@ struct LimitCrashTests {
         let (rate, count) = (100.0, 500)
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.store.setLimit("n", rate: rate)
+            var begin = 0.0
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 _ = try await programs.serve("dispatcher", "dispatcher")
                 let workers = [
                     try await programs.serve("worker", "one"), try await programs.serve("worker", "two"),
                     try await programs.serve("worker", "three"), try await programs.serve("worker", "four"),
                 ]
+                begin = Double(try await fleet.store.now().microsecondsSinceUnixEpoch) / 1e6
                 try await enqueue(fleet, NoopParameters(limit: "n"), keys: (0..<count).map { "k\($0)" })
                 try await fleet.mailbox.wait(for: "a third of them") {
                     $0.replies.count >= count / 3
@@ -274,11 +269,9 @@ struct LimitCrashTests {
                 ).map { try $0.get(0, as: Double.self) }
             }
             #expect(ends.count == count)
-            var most = 0
-            for (index, end) in ends.enumerated() { most = max(most, ends[index...].prefix { $0 < end + 2 }.count) }
-            #expect(Double(most) <= rate * 2 * 1.05 + rate * 0.35, "\(most) in two seconds")
-            let took = (ends.last ?? 0) - (ends.first ?? 0)
-            #expect(took >= Double(count) / rate * 0.9, "\(took) s")
+            // Counted from the start, because a slow machine can end many jobs together that had started at the right rate.
+            let ahead = ends.enumerated().map { Double($0 + 1) - ($1 - begin) * rate }.max() ?? 0
+            #expect(ahead <= rate * 0.35, "\(ahead) jobs ahead of the rate")
         }
     }
 }

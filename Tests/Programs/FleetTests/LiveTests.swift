@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 
 /// Most checks are in `Resources/live-clients.py`, which uses the packages websockets, PyJWT and pika.
-@Suite("Live events", .timeLimit(.minutes(10)))
+@Suite("Live events", .timeLimit(.minutes(30)))
 struct LiveTests {
     private static let key = "a-key-for-tests-only-with-32-bytes"
     /// So little memory that most past events come from the broker.
@@ -36,7 +36,7 @@ struct LiveTests {
                 environment["PRINTED_TOKEN"] = try await Self.token()
                 let script = "\(Program.root)/Tests/Programs/FleetTests/Resources/live-clients.py"
                 let run = try await Program.run(
-                    Self.python, [script] + scenarios, environment: environment, within: .seconds(400))
+                    Self.python, [script] + scenarios, environment: environment, within: testTimeout * 4)
                 #expect(run.status.isSuccess, "\(run.output)")
             }
         }

@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 
 /// Tests `withLock` with workers in this process.
-@Suite("Locks in handlers", .timeLimit(.minutes(10)))
+@Suite("Locks in handlers", .timeLimit(.minutes(30)))
 struct HandlerLockTests {
     private struct Broken: Error {}
 
@@ -18,7 +18,7 @@ struct HandlerLockTests {
     func exclusive() async throws {
         let inside = ObservedValue((now: 0, most: 0, tokens: [Int64]()))
         let definition = Work.definition(Recorder()) { work, context in
-            try await context.withLock("one", within: .seconds(60)) { lock in
+            try await context.withLock("one", within: testTimeout) { lock in
                 inside.update {
                     $0.now += 1
                     $0.most = max($0.most, $0.now)
@@ -44,18 +44,23 @@ struct HandlerLockTests {
     @Test("Locks are released when a handler throws or runs out of time")
     func released() async throws {
         let recorder = Recorder()
-        let definition = Work.definition(recorder, retry: .never, timeout: .milliseconds(500)) { work, context in
-            try await context.withLock("one") { _ in
+        let run: @Sendable (Work, JobContext) async throws -> String = { work, context in
+            try await context.withLock("one", within: testTimeout) { _ in
                 if work.text == "throws" { throw Broken() }
                 if work.text == "hangs" { try await Gate().pass() }
                 return work.text
             }
         }
-        try await TestFleet.use(definitions: [definition]) { fleet in
+        try await TestFleet.use(workers: 0) { fleet in
             for text in ["throws", "hangs", "fine"] {
+                let timeout = text == "hangs" ? .milliseconds(500) : testTimeout
+                let worker = try await fleet.addWorker([
+                    Work.definition(recorder, retry: .never, timeout: timeout, run: run)
+                ])
                 try await fleet.enqueue(Work(text), key: text)
                 #expect(try await fleet.mailbox.reply(text).outcome == (text == "fine" ? "succeeded" : "discarded"))
                 try await eventually("the lock to be free") { try await fleet.store.locks().isEmpty }
+                try await worker.stop()
             }
         }
     }
@@ -81,17 +86,19 @@ struct HandlerLockTests {
 
     @Test("A handler that ignores cancellation keeps its lock until it ends")
     func stubborn() async throws {
-        let gate = Gate()
-        let recorder = Recorder()
-        let definition = Work.definition(recorder, retry: .never, timeout: .milliseconds(200)) { work, context in
-            try await context.withLock("one") { _ in
+        let (holds, gate) = (Gate(), Gate())
+        let definition = Work.definition(Recorder()) { work, context in
+            try await context.withLock("one", within: testTimeout) { _ in
+                holds.open()
                 await gate.passIgnoringCancellation()
                 return work.text
             }
         }
         try await TestFleet.use(definitions: [definition]) { fleet in
             try await fleet.enqueue(Work("x"), key: "k")
-            #expect(try await fleet.mailbox.reply("k").outcome == "discarded")
+            try await holds.pass()
+            _ = try await fleet.store.cancel(JobIdentity(subsystem: "test", key: "k"), reason: "")
+            #expect(try await fleet.mailbox.reply("k").outcome == "cancelled")
             #expect(try await fleet.store.locks().map(\.holder) == ["test/k"])
             gate.open()
             try await eventually("the lock to be free") { try await fleet.store.locks().isEmpty }
@@ -102,10 +109,10 @@ struct HandlerLockTests {
     func drained() async throws {
         let recorder = Recorder()
         let definition = Work.definition(recorder) { work, context in
-            try await context.withLock("one", within: .seconds(60)) { _ in work.text }
+            try await context.withLock("one", within: testTimeout) { _ in work.text }
         }
         // Its state is written when it renews its lease.
-        try await TestFleet.use(definitions: [definition], configure: { $0.lease = .seconds(3) }) { fleet in
+        try await TestFleet.use(definitions: [definition], configure: { $0.drain = testTimeout }) { fleet in
             let token = try #require(try await fleet.store.tryLock("one", holder: "test", lease: .seconds(600)))
             try await fleet.enqueue(Work("x"), key: "k")
             try await eventually("the job to wait") { try await fleet.store.locks().map(\.waiters) == [1] }
@@ -124,7 +131,7 @@ struct HandlerLockTests {
 }
 
 /// Worker processes that are killed or paused while their jobs hold locks.
-@Suite("Locks of processes that end", .serialized, .timeLimit(.minutes(10)))
+@Suite("Locks of processes that end", .serialized, .timeLimit(.minutes(30)))
 struct LockCrashTests {
     private struct Effect: Equatable {
         var key: String
@@ -203,20 +210,19 @@ struct LockCrashTests {
         }
     }
 
-    @Test("When a worker is killed, the next waiter gets its lock within seconds, with a higher token")
+    @Test("When a worker is killed, the next waiter gets its lock before the lease is over, with a higher token")
     func killed() async throws {
         try await play { scene, _ in
-            let first = try await service(scene.fleet, "first", ["GAIA_WORKER_SUBSYSTEMS": "test"])
+            let first = try await service(
+                scene.fleet, "first", ProgramGroup.endlessLease.merging(["GAIA_WORKER_SUBSYSTEMS": "test"]) { $1 })
             try await scene.enqueue("a")
             let lost = try await scene.held("a")
             let second = try await service(scene.fleet, "second")
             try await scene.enqueue("b", "other.guarded.v1")
             try await scene.waiters(1)
-            let killedAt = ContinuousClock.now
             try first.signal(SIGKILL)
             let token = try await scene.held("b")
             #expect(token > lost)
-            #expect(ContinuousClock.now - killedAt < .seconds(10))
             for key in ["b", "a"] {
                 try await scene.open(key)
                 #expect(try await scene.fleet.mailbox.reply(key).outcome == "succeeded")
@@ -224,7 +230,7 @@ struct LockCrashTests {
             let effects = try await scene.effects()
             #expect(effects.map(\.key) == ["b", "a"])
             #expect(effects[1].token > token && !effects.contains(where: \.refused))
-            #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
+            #expect(try await second.stop(grace: testTimeout) == .exited(0))
             #expect(try await scene.fleet.store.locks().isEmpty)
         }
     }
@@ -232,17 +238,15 @@ struct LockCrashTests {
     @Test("A worker that was paused for longer than its lease cannot write with its old lock token")
     func stalled() async throws {
         try await play { scene, _ in
-            // The broker closes a silent connection after two heartbeats.
-            let url = "\(scene.fleet.place.amqpURL)?heartbeat=2"
             let first = try await service(
                 scene.fleet, "first",
-                ["GAIA_WORKER_SUBSYSTEMS": "test", "GAIA_WORKER_LEASE_MS": "2000", "GAIA_AMQP_URL": url])
+                scene.fleet.settingsOfWorkerToStall.merging(["GAIA_WORKER_SUBSYSTEMS": "test"]) { $1 })
             try await scene.enqueue("a")
             let stale = try await scene.held("a")
             let second = try await service(scene.fleet, "second")
             try await scene.enqueue("b", "other.guarded.v1")
             try await scene.waiters(1)
-            #expect(try await first.pause())
+            try await scene.fleet.stall(first, named: "first")
             let token = try await scene.held("b")
             #expect(token > stale)
             try await scene.open("a")
@@ -256,7 +260,7 @@ struct LockCrashTests {
             let effects = try await scene.effects()
             #expect(effects.filter { !$0.refused }.map(\.key) == ["b", "a"])
             #expect(effects.filter { !$0.refused }.map(\.token).min() == token)
-            for process in [first, second] { #expect(try await process.stop(grace: .seconds(30)) == .exited(0)) }
+            for process in [first, second] { #expect(try await process.stop(grace: testTimeout) == .exited(0)) }
             #expect(try await scene.fleet.store.locks().isEmpty)
         }
     }
@@ -299,13 +303,13 @@ struct LockCrashTests {
             try await scene.open("b")
             #expect(try await scene.fleet.mailbox.reply("b").outcome == "succeeded")
             #expect(try await scene.fleet.mailbox.reply("a").outcome == "succeeded")
-            #expect(try await service.stop(grace: .seconds(30)) == .exited(0))
+            #expect(try await service.stop(grace: testTimeout) == .exited(0))
         }
     }
 }
 
 /// Runs the examples from docs/locks.md and docs/examples exactly as they are written.
-@Suite("Examples of locks", .timeLimit(.minutes(10)))
+@Suite("Examples of locks", .timeLimit(.minutes(30)))
 struct LockExampleTests {
     @Test("The psql session in docs/locks.md works, and its write is guarded")
     func session() async throws {

@@ -1,15 +1,16 @@
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
 /// The steps and checks of each test are in Resources/mcp-client.py. Its client is the official Python SDK.
-@Suite("gaia mcp", .timeLimit(.minutes(10)))
+@Suite("gaia mcp", .timeLimit(.minutes(30)))
 struct MCPTests {
     private func run(_ scenario: String, environment: [String: String]) async throws {
         let run = try await Program.run(
             ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",
             ["\(Program.root)/Tests/Programs/FleetTests/Resources/mcp-client.py", try Program.gaia, scenario],
-            environment: environment, within: .seconds(240))
+            environment: environment, within: testTimeout * 4)
         #expect(run.status.isSuccess, "\(run.output)")
     }
 
@@ -31,7 +32,7 @@ struct MCPTests {
     func restarts() async throws { try await run("restarts") }
 
     @Test("Heartbeats keep a short lease; the model hears of a lost lease or claim; an unseen task is given back")
-    func leases() async throws { try await run("leases", leaseMilliseconds: 5_000) }
+    func leases() async throws { try await run("leases", leaseMilliseconds: 20_000) }
 
     @Test("Outages, lost responses and cancelled calls lose no task")
     func outages() async throws { try await run("outages") }

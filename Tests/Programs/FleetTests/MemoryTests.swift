@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// With real processes. `MemorySubsystemTests` has the rules for searching and embedding.
-@Suite("Memories over HTTP and AMQP", .timeLimit(.minutes(10)))
+@Suite("Memories over HTTP and AMQP", .timeLimit(.minutes(30)))
 struct MemoryTests {
     private struct Client {
         let web: HTTPFleet

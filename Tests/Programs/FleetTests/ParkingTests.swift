@@ -35,7 +35,7 @@ private struct NarrowWork: JobParameters {
     var number: UInt
 }
 
-@Suite("Parking jobs for another release", .timeLimit(.minutes(10)))
+@Suite("Parking jobs for another release", .timeLimit(.minutes(30)))
 struct ParkingTests {
     private let old = [Work.definition(Recorder())]
 
@@ -60,7 +60,7 @@ struct ParkingTests {
                 try await fleet.place.withBroker { try await $0.queueStatus("gaia.jobs.test") }?.consumers == 2
             }
             try await fleet.enqueue((0..<1_000).map { job(Added.type, "k\($0)") })
-            let results = try await fleet.mailbox.wait(for: "all results", within: .seconds(400)) {
+            let results = try await fleet.mailbox.wait(for: "all results", within: testTimeout * 4) {
                 $0.results.count >= 1_000
             }.results
             #expect(Set(results.compactMap(\.key)).count == 1_000)

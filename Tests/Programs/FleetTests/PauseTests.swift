@@ -5,7 +5,7 @@ import FleetWorker
 import TestSupport
 import Testing
 
-@Suite("Pausing", .timeLimit(.minutes(10)))
+@Suite("Pausing", .timeLimit(.minutes(30)))
 struct PauseTests {
     /// A second type of the same subsystem.
     private struct Other: JobParameters {

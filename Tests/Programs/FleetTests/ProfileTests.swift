@@ -8,7 +8,7 @@ import Synchronization
 import TestSupport
 import Testing
 
-@Suite("Profiles of live processes", .timeLimit(.minutes(10)))
+@Suite("Profiles of live processes", .timeLimit(.minutes(30)))
 struct ProfileTests {
     /// An address where no server listens. The port was free a moment ago.
     private static let nobody = "127.0.0.1:9"
@@ -113,13 +113,17 @@ struct ProfileTests {
                     #expect(answer.status == 400, "\(query)")
                     #expect(answer.text.contains(query.prefix { $0 != "=" }), "\(answer.text)")
                 }
-                async let first = page.get("/profile/cpu?seconds=8")
-                async let second = page.get("/profile/cpu?seconds=8")
-                #expect(try await [first.status, second.status].sorted() == [200, 409])
                 // Longer than the test waits, so it can only end because its client has disconnected.
-                await #expect(throws: CurlError.self) {
-                    try await Self.ask(page, "/profile/cpu?seconds=300", for: .seconds(2))
+                let long = Task {
+                    try await eventually("the long profile to be accepted") {
+                        try await Self.ask(page, "/profile/cpu?seconds=300", for: noTimeLimit) != 409
+                    }
                 }
+                defer { long.cancel() }
+                try await eventually("a second profile to be refused") {
+                    try await page.get("/profile/cpu?seconds=1").status == 409
+                }
+                long.cancel()
                 try await eventually("the abandoned profile to end") {
                     try await page.get("/profile/cpu?seconds=1").status == 200
                 }
@@ -224,7 +228,7 @@ struct ProfileTests {
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     let settings = AdminPage.listening.merging(["GAIA_API_ALLOW": "127.0.0.1"]) { $1 }
                     let page = try await AdminPage(of: try await programs.serve("worker", "telling", settings))
-                    let payload = #"{"url": "\#(target.url)?a-secret-of-its-own"}"#
+                    let payload = #"{"url": "\#(target.url)?a-secret-of-its-own", "timeout_ms": 240000}"#
                     try await fleet.enqueue([
                         Job(type: "api.request.v1", key: "held", payload: Array(payload.utf8), replyTo: "reply")
                     ])

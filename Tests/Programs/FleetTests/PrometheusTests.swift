@@ -6,7 +6,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("Prometheus", .timeLimit(.minutes(10)))
+@Suite("Prometheus", .timeLimit(.minutes(30)))
 struct PrometheusTests {
     private static let root = URL(filePath: packageRoot)
     private static let rules = root.appendingPathComponent("configs/prometheus/alerts.yml")
@@ -17,7 +17,7 @@ struct PrometheusTests {
             ["check", "rules", Self.rules.path],
             ["test", "rules", Self.rules.path.replacing("alerts", with: "alerts-test")],
         ] {
-            let run = try await Program.run("promtool", arguments, within: .seconds(240))
+            let run = try await Program.run("promtool", arguments, within: testTimeout * 2)
             #expect(run.status == .exited(0), "\(run.output)")
         }
     }
@@ -281,7 +281,7 @@ struct PrometheusTests {
             _ = try await server.stop()
         }
         // The group would kill it, and HAProxy survives that.
-        try await gateway.stop(grace: .seconds(60))
+        try await gateway.stop(grace: testTimeout)
         try FileManager.default.removeItem(atPath: directory)
         try result.get()
     }

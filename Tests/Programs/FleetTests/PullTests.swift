@@ -7,7 +7,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Pull workers", .timeLimit(.minutes(10)))
+@Suite("Pull workers", .timeLimit(.minutes(30)))
 struct PullTests {
     @Test("Jobs from AMQP, HTTP, SQL and cron reach a pull worker, and each producer gets its result")
     func entrances() async throws {

@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// Jobs that are in the ledger before a worker gets them: from SQL, delayed, or from a schedule.
-@Suite("Jobs in the ledger that cannot run", .timeLimit(.minutes(10)))
+@Suite("Jobs in the ledger that cannot run", .timeLimit(.minutes(30)))
 struct RefusalTests {
     private func enqueue(_ fleet: TestFleet, _ arguments: String, by function: String = "enqueue") async throws {
         try await fleet.place.withPool { pool in try await pool.script("select gaia.\(function)(\(arguments))") }
@@ -140,7 +140,7 @@ struct RefusalTests {
                 }
                 #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
                 try await eventually("the worker to be ready") { try await page.get("/readyz").status == 200 }
-                #expect(try await worker.stop(grace: .seconds(30)) == .exited(0))
+                #expect(try await worker.stop(grace: testTimeout) == .exited(0))
             }
         }
     }

@@ -7,7 +7,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Service registry", .timeLimit(.minutes(10)))
+@Suite("Service registry", .timeLimit(.minutes(30)))
 struct RegistryTests {
     @Test("A watcher sees each change of its service at any server, but no heartbeat")
     func watch() async throws {

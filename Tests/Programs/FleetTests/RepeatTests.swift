@@ -6,7 +6,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Repeats of a job", .timeLimit(.minutes(10)))
+@Suite("Repeats of a job", .timeLimit(.minutes(30)))
 struct RepeatTests {
     @Test("A repeat of a finished job gets the stored result and does not run")
     func finished() async throws {
@@ -166,7 +166,7 @@ struct RepeatTests {
         }
         try await TestFleet.use(workers: 0) { fleet in
             // It must not return its running job, even on a slow machine.
-            let first = try await fleet.addWorker([blocking]) { $0.drain = .seconds(120) }
+            let first = try await fleet.addWorker([blocking]) { $0.drain = testTimeout }
             try await fleet.enqueue(Work("a"), key: "k", correlationID: "first")
             try await recorder.awaitRun(of: "k")
             // It finishes its job and takes no more, so the repeat goes to the other worker.

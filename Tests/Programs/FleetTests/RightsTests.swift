@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// The users of `configs/rabbitmq`, with other names and in a separate virtual host.
-@Suite("RabbitMQ users with least privilege", .timeLimit(.minutes(10)))
+@Suite("RabbitMQ users with least privilege", .timeLimit(.minutes(30)))
 struct RightsTests {
     private typealias Role = BrokerDefinitions.Role
 
@@ -51,7 +51,7 @@ struct RightsTests {
                     #expect(dead.properties.headers[JobHeader.reason] == .string("invalid-json"))
                     try await session.acknowledge(dead.tag)
                 }
-                for child in children { #expect(try await child.stop(grace: .seconds(30)) == .exited(0)) }
+                for child in children { #expect(try await child.stop(grace: testTimeout) == .exited(0)) }
             }
         }
     }
@@ -224,7 +224,7 @@ struct RightsTests {
                 #expect(try await worker.awaitOutput(containing: "gaia.jobs is missing", within: testTimeout))
                 try await guarded.importing(guarded.definitions.topology)
                 #expect(try await worker.awaitOutput(containing: "worker serves", within: testTimeout))
-                #expect(try await worker.stop(grace: .seconds(30)) == .exited(0))
+                #expect(try await worker.stop(grace: testTimeout) == .exited(0))
             }
         }
     }
@@ -271,7 +271,7 @@ struct RightsTests {
 }
 
 /// The unchanged files of `configs/rabbitmq`.
-@Suite("Definitions shipped as files", .timeLimit(.minutes(10)))
+@Suite("Definitions shipped as files", .timeLimit(.minutes(30)))
 struct DefinitionsTests {
     private static let files = ["definitions", "users"]
 

@@ -8,7 +8,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("A rolling deploy", .timeLimit(.minutes(10)))
+@Suite("A rolling deploy", .timeLimit(.minutes(30)))
 struct RollingDeployTests {
     /// Sends jobs in rounds, each when a job of the last round has succeeded.
     private final class Load: Sendable {
@@ -110,7 +110,7 @@ struct RollingDeployTests {
                 let rows = try await releases(fleet)
                 #expect(rows == ["r-old 3 roll added.v1 step.v1", "r-new 1 roll - added.v1, step.v1"])
             }
-            #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+            #expect(try await worker.stop(grace: testTimeout) == .exited(0))
             try await load.awaitRounds(3)
         }
         load.state.update { $0.isOver = true }
@@ -124,6 +124,6 @@ struct RollingDeployTests {
         #expect(try await count(fleet, where: "token > 1") >= 9, "the long jobs were claimed again")
         #expect(try await fleet.place.ready(in: FleetBroker.deadQueue) == 0)
         #expect(try await releases(fleet) == ["r-new 3 roll - added.v1, step.v1"])
-        for worker in children.suffix(3) { #expect(try await worker.stop(grace: .seconds(60)) == .exited(0)) }
+        for worker in children.suffix(3) { #expect(try await worker.stop(grace: testTimeout) == .exited(0)) }
     }
 }

@@ -7,7 +7,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Operator tools with sessions", .timeLimit(.minutes(10)))
+@Suite("Operator tools with sessions", .timeLimit(.minutes(30)))
 struct SessionToolTests {
     /// Enqueues a task, and waits until it is offered.
     private func offer(_ pull: PullFleet, _ key: String, _ members: String) async throws {
@@ -68,7 +68,7 @@ struct SessionToolTests {
             #expect(state.workers == 1 && state.pullWorkers == 1 && state.offers == 2)
             #expect(state.stuckOfferSeconds >= 3_600)
 
-            _ = try await pull.web.servers[0].process.stop(grace: .seconds(30))
+            _ = try await pull.web.servers[0].process.stop(grace: testTimeout)
             try await pull.enqueue("unseen")
             try await eventually("the job in its queue") { try await pull.fleet.place.ready(in: "gaia.jobs.demo") == 1 }
             expect(

@@ -5,10 +5,8 @@ import FleetWorker
 import TestSupport
 import Testing
 
-@Suite("Sharing idle slots", .timeLimit(.minutes(10)))
+@Suite("Sharing idle slots", .timeLimit(.minutes(30)))
 struct SharingTests {
-    /// The time limit. It usually takes about three seconds.
-    private static let limit = testTimeout
 
     private struct Other: JobParameters {
         static let type: JobType = "other.do.v1"
@@ -35,12 +33,12 @@ struct SharingTests {
             let jobs = 400
             try await fleet.enqueue((1...jobs).map { try Job(Work("a"), key: "k-\($0)", replyTo: "reply") })
             // Each worker uses its own eight slots, and all but two of the other subsystem's.
-            try await eventually("idle slots to be lent", within: Self.limit) { recorder.runs.count == 4 * 14 }
+            try await eventually("idle slots to be lent") { recorder.runs.count == 4 * 14 }
             try await fleet.enqueue((1...64).map { try Job(Other(), key: "o-\($0)", replyTo: "reply") })
             // On each worker two slots are free at once. The others become free as the borrower's jobs end.
             try await others.wait(for: "the reserve") { $0 == 4 * 2 }
             gate.open()
-            try await others.wait(for: "the lender to have its own back", within: Self.limit) { $0 >= 4 * 8 }
+            try await others.wait(for: "the lender to have its own back") { $0 >= 4 * 8 }
             otherGate.open()
             for number in 1...jobs { #expect(try await fleet.mailbox.reply("k-\(number)").attempt == 1) }
             for number in 1...64 { #expect(try await fleet.mailbox.reply("o-\(number)").attempt == 1) }
@@ -57,7 +55,9 @@ struct SharingTests {
             try await gate.pass()
             return work.text
         }
-        let configure: @Sendable (inout WorkerConfiguration) -> Void = { $0.slotsDefault = 10 }
+        let configure: @Sendable (inout WorkerConfiguration) -> Void = {
+            ($0.slotsDefault, $0.drain) = (10, testTimeout)
+        }
         try await TestFleet.use(definitions: [slow], configure: configure) { fleet in
             let jobs = 300
             try await fleet.enqueue((1...jobs).map { try Job(Work("a"), key: "k-\($0)", replyTo: "reply") })

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Runs the subsystems' job types with the real programs: command line, broker, ledger and a worker process.
-@Suite("Subsystems in a fleet", .timeLimit(.minutes(10)))
+@Suite("Subsystems in a fleet", .timeLimit(.minutes(30)))
 struct SubsystemTests {
     /// The shell blocks of a documentation page, each as a script.
     private static func scripts(of page: String) throws -> [String] {
@@ -74,7 +74,7 @@ struct SubsystemTests {
                                 for script in scripts {
                                     let (status, output) = try await Program.run(
                                         "bash", ["-c", try Self.script(script, webPort: web.port)],
-                                        environment: place.environment, within: .seconds(120))
+                                        environment: place.environment, within: testTimeout)
                                     #expect(status.isSuccess, "docs/jobs/\(page).md: \(script)\n\(output)")
                                 }
                             }
@@ -107,7 +107,7 @@ struct SubsystemTests {
             try await TestFleet.use(workers: 0) { fleet in
                 let settings = [
                     "GAIA_API_ALLOW": "127.0.0.1", "GAIA_API_BREAKER_CALLS": "3",
-                    "GAIA_API_BREAKER_COOL_DOWN_MS": "600000", "GAIA_WORKER_LEASE_MS": "3000",
+                    "GAIA_API_BREAKER_COOL_DOWN_MS": "600000", "GAIA_API_BREAKER_WINDOW_MS": "600000",
                 ]
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     _ = try await programs.serve("worker", "caller", settings)

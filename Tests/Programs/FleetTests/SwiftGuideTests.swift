@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// `./gaia test` builds docs/examples/greeter as a package of its own, runs its tests, and sets `GAIA_TEST_GREETER`.
-@Suite("The guide to Swift", .timeLimit(.minutes(10)))
+@Suite("The guide to Swift", .timeLimit(.minutes(30)))
 struct SwiftGuideTests {
     private static let programs = ProcessInfo.processInfo.environment["GAIA_TEST_GREETER"]
 
@@ -82,7 +82,7 @@ struct SwiftGuideTests {
             let second = try await Program.run(
                 "\(programs)/greeter", [], environment: environment.merging(taken) { $1 })
             #expect(second.status == .exited(69) && second.output.contains("admin.listen"), "\(second.output)")
-            #expect(try await service.stop(grace: .seconds(60)) == .exited(0))
+            #expect(try await service.stop(grace: testTimeout) == .exited(0))
         }
     }
 }

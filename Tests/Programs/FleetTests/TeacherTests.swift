@@ -10,7 +10,7 @@ import UsabilitySubsystem
 
 @testable import FleetChaos
 
-@Suite("The teachers' pages", .serialized, .timeLimit(.minutes(10)))
+@Suite("The teachers' pages", .serialized, .timeLimit(.minutes(30)))
 struct TeacherTests {
     private static let hostile = "'\"><script>alert(1)</script><img src=x>\u{202E}שלום"
 

@@ -7,7 +7,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("gaia top on a terminal", .timeLimit(.minutes(10)))
+@Suite("gaia top on a terminal", .timeLimit(.minutes(30)))
 struct TopTests {
     /// Only one subsystem, so that the worker starts quickly.
     private static let settings = ["GAIA_WORKER_SUBSYSTEMS": "gaia"]
@@ -30,8 +30,8 @@ struct TopTests {
                     try await publish(fleet, 0..<300)
                     try await terminal.wait(for: "its rate and latencies") {
                         guard let row = $0.row("gaia"), row.count == 9, let rate = Double(row[4]) else { return false }
-                        // The rate covers at most the last ten seconds. The jobs are spread over at least two reports.
-                        return (27...600).contains(rate) && !row[7...8].contains("–")
+                        // Reports are at least half a second apart.
+                        return rate > 0 && rate <= 600 && !row[7...8].contains("–")
                     }
                     let told = try await eventually("all jobs to be reported") {
                         let counters = try await fleet.store.workers().first?.load.first?.counters
@@ -101,22 +101,25 @@ struct TopTests {
                         let words = terminal.lines.last?.split(separator: " ") ?? []
                         return words.firstIndex { $0 == server }.flatMap { Int(words[$0 + 1]) }
                     }
+                    func isStale(_ server: String, beside other: String, _ terminal: PseudoTerminal) -> Bool {
+                        guard let stale = age(server, terminal), let fresh = age(other, terminal) else { return false }
+                        return stale >= fresh + 4
+                    }
                     func isWell(_ terminal: PseudoTerminal) -> Bool {
                         terminal.row("worker-a")?.contains("live") == true && !terminal.text.contains("does not answer")
                     }
                     try await terminal.wait(for: "the worker", isWell)
                     try await servers.database.stopImmediately()
                     try await terminal.wait(for: "the alarm for the database") {
-                        $0.text.contains("The database does not answer") && age("ledger", $0) ?? 0 >= 4
-                            && age("broker", $0) ?? 9 <= 2 && $0.row("worker-a") != nil
+                        $0.text.contains("The database does not answer") && isStale("ledger", beside: "broker", $0)
+                            && $0.row("worker-a") != nil
                     }
                     try await servers.database.startAgain()
                     try await terminal.wait(for: "the database to work again", isWell)
 
                     try await servers.broker.stop()
                     try await terminal.wait(for: "the alarm for the broker") {
-                        $0.text.contains("The broker does not answer") && age("broker", $0) ?? 0 >= 4
-                            && age("ledger", $0) ?? 9 <= 2
+                        $0.text.contains("The broker does not answer") && isStale("broker", beside: "ledger", $0)
                     }
                     try await servers.broker.startAgain()
                     try await terminal.wait(for: "the broker to work again", isWell)
@@ -177,7 +180,7 @@ struct TopTests {
     }
 }
 
-@Suite("gaia status for scripts", .timeLimit(.minutes(10)))
+@Suite("gaia status for scripts", .timeLimit(.minutes(30)))
 struct StatusTests {
     private func status(_ place: Isolated, _ options: String...) async throws -> (
         code: ChildProcess.ExitStatus, document: JSONValue

@@ -38,7 +38,7 @@ extension ReceivedMessage {
 private let id = "4bf92f3577b34da6a3ce929d0e0e4736"
 private let caller = "00-\(id)-00f067aa0ba902b7-01"
 
-@Suite("Traces", .timeLimit(.minutes(10)))
+@Suite("Traces", .timeLimit(.minutes(30)))
 struct TraceTests {
     @Test(
         "One trace covers enqueue, claim, run, the job's HTTP call, result and event, and the logs have its id"
@@ -70,8 +70,8 @@ struct TraceTests {
                     ]
                     let paths = (expected + each + each).sorted()
                     // Both processes shut down, so that they send all their spans.
-                    #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
-                    #expect(try await fleet.servers[0].process.stop(grace: .seconds(60)) == .exited(0))
+                    #expect(try await worker.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await fleet.servers[0].process.stop(grace: testTimeout) == .exited(0))
                     let trace = try Trace(collector, id)
                     #expect(trace.paths == paths)
                     #expect(trace.named("POST /v1/jobs").first?.parent == "00f067aa0ba902b7")
@@ -144,7 +144,7 @@ struct TraceTests {
                     #expect(Set(told) == [caller])
                     #expect(target.requests.map(\.traceparent) == [caller])
                     #expect(try await worker.awaitOutput(containing: "discarded: api/k", within: testTimeout))
-                    #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+                    #expect(try await worker.stop(grace: testTimeout) == .exited(0))
                     let line = try #require(
                         worker.capturedOutput.split(separator: "\n").first { $0.contains("discarded: api/k") })
                     let fields = try JSONDecoder().decode([String: String].self, from: Data(line.utf8))
@@ -167,7 +167,7 @@ struct TraceTests {
                     let payload = #"{"url":"\#(target.url)secret"}"#
                     try await fleet.enqueue([Job(type: "api.request.v1", key: "k", payload: Array(payload.utf8))])
                     #expect(try await worker.awaitOutput(containing: "retrying: api/k", within: testTimeout))
-                    #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+                    #expect(try await worker.stop(grace: testTimeout) == .exited(0))
                     let line = try #require(
                         worker.capturedOutput.split(separator: "\n").first { $0.contains("retrying: api/k") })
                     let fields = try JSONDecoder().decode([String: String].self, from: Data(line.utf8))
@@ -196,7 +196,7 @@ struct TraceTests {
                     #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
                     try await fleet.enqueue([job("k"), job("k", #"{"note":"other"}"#), job("bad", #"{"ms":-1}"#)])
                     try await fleet.mailbox.wait(for: "two answers and two refusals") { $0.replies.count >= 4 }
-                    #expect(try await worker.stop(grace: .seconds(60)) == .exited(0))
+                    #expect(try await worker.stop(grace: testTimeout) == .exited(0))
                     let spans = try collector.spans.filter { $0.name == "process gaia.jobs.gaia" }
                     let ends = spans.map { $0.attributes["gaia.claim"] ?? $0.attributes["error.type"] ?? "run" }
                     #expect(ends.sorted() == ["conflict", "invalid-parameters", "repeat", "run"])

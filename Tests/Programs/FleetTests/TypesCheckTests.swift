@@ -5,7 +5,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("gaia types check", .timeLimit(.minutes(10)))
+@Suite("gaia types check", .timeLimit(.minutes(30)))
 struct TypesCheckTests {
     private typealias Verdict = TypeChange.Verdict
 

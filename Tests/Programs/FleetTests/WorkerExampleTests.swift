@@ -1,9 +1,10 @@
 import FleetModel
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
-@Suite("The examples of pull workers", .timeLimit(.minutes(10)))
+@Suite("The examples of pull workers", .timeLimit(.minutes(30)))
 struct WorkerExampleTests {
     private let folder = "\(Program.root)/docs/examples"
 
@@ -13,7 +14,7 @@ struct WorkerExampleTests {
     func worker(file: String) async throws {
         #expect(try String(contentsOfFile: "\(folder)/\(file)", encoding: .utf8).count { $0 == "\n" } <= 40)
         try await PullFleet.use { pull in
-            async let run = Program.run("\(folder)/\(file)", [], environment: pull.environment, within: .seconds(120))
+            async let run = Program.run("\(folder)/\(file)", [], environment: pull.environment, within: testTimeout)
             try await pull.enqueue("bad", payload: "[]")
             #expect(try await pull.fleet.mailbox.result(of: "bad").outcome == "discarded")
             let output = try await pull.gaia(

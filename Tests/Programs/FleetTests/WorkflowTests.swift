@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 
 /// Whole fleets. `DependencyTests` has the rules and the races.
-@Suite("Workflows", .timeLimit(.minutes(10)))
+@Suite("Workflows", .timeLimit(.minutes(30)))
 struct WorkflowTests {
     private func request(_ jobs: [String], _ fleet: TestFleet) async throws {
         let body = Array(#"{"jobs": [\#(jobs.joined(separator: ","))]}"#.utf8)

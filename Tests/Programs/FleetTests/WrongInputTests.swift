@@ -4,7 +4,7 @@ import Foundation
 import Testing
 
 /// How each command reacts to invalid arguments and settings.
-@Suite("Invalid arguments and settings", .timeLimit(.minutes(10)))
+@Suite("Invalid arguments and settings", .timeLimit(.minutes(30)))
 struct WrongInputTests {
     /// The exit statuses that `gaia --help` lists.
     private static let (failed, usage, refused, absent, unavailable, setting):

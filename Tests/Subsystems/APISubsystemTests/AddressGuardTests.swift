@@ -7,7 +7,7 @@ import Testing
 
 extension ServerTests {
     /// The target of each attack is a server that listens and would answer, so only the guard can refuse the call.
-    @Suite("Calls to internal addresses", .timeLimit(.minutes(5)))
+    @Suite("Calls to internal addresses", .timeLimit(.minutes(30)))
     struct AddressGuardTests {
         private let service: WebService
         private var port: String { service.url.split(separator: ":").last.map(String.init) ?? "" }

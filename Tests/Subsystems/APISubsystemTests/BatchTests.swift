@@ -5,7 +5,7 @@ import Synchronization
 import Testing
 
 extension ServerTests {
-    @Suite("Batches of calls", .timeLimit(.minutes(5)))
+    @Suite("Batches of calls", .timeLimit(.minutes(30)))
     struct BatchTests {
         private let url: String
 

@@ -143,42 +143,51 @@ struct CircuitBreakerTests {
 }
 
 extension ServerTests {
-    @Suite("Circuit breakers of failing hosts", .timeLimit(.minutes(5)))
+    @Suite("Circuit breakers of failing hosts", .timeLimit(.minutes(30)))
     struct BreakerCallTests {
         private func settings() throws -> APISettings {
             try localSettings { settings in
                 settings.breaker.callsMin = 5
                 settings.breaker.window = .seconds(600)
-                settings.breaker.coolDown = .seconds(2)
+                settings.breaker.coolDown = .seconds(600)
                 settings.breaker.probes = 1
             }
         }
 
         @Test("Calls to a failing host stop, are tried again after the cool-down, and resume when it works")
         func cycle() async throws {
-            try await WebService.with { service async throws in
-                try await withAPI(try settings()) { api async throws in
-                    for _ in 0..<5 {
-                        #expect(
-                            try await api.failure(RequestParameters(url: "\(service.url)/status/500")).code
-                                == "api.500")
-                    }
-                    let end = try await api.failure(RequestParameters(url: "\(service.url)/echo"))
-                    #expect(end.code == "api.circuit-open")
-                    guard case .throttled(let pause) = end.kind else { throw end }
-                    #expect(pause <= .milliseconds(2_500))
-                    #expect(try await service.counts().requests == 5)
-                    let status = try #require(api.status.breakers.first)
-                    #expect((status.state, "http://\(status.host)") == ("open", service.url))
-
-                    // Retry like the job would.
-                    var answered: RequestOutput?
-                    while answered == nil {
-                        do { answered = try await api.call(RequestParameters(url: "\(service.url)/echo")) } catch {
-                            #expect(JobFailure(error).code == "api.circuit-open")
+            try await withRisingLimit(from: .seconds(2), until: "a call during the cool-down") { coolDown in
+                var settings = try settings()
+                settings.breaker.coolDown = coolDown
+                return try await WebService.with { service async throws in
+                    try await withAPI(settings) { api async throws in
+                        for _ in 0..<5 {
+                            #expect(
+                                try await api.failure(RequestParameters(url: "\(service.url)/status/500")).code
+                                    == "api.500")
                         }
+                        func refusal() async -> JobFailure? {
+                            do { _ = try await api.call(RequestParameters(url: "\(service.url)/echo")) } catch {
+                                return JobFailure(error)
+                            }
+                            return nil
+                        }
+                        guard let end = await refusal(), let status = api.status.breakers.first, status.state == "open"
+                        else { return false }
+                        #expect(end.code == "api.circuit-open" && "http://\(status.host)" == service.url)
+                        guard case .throttled(let pause) = end.kind else { throw end }
+                        #expect(pause <= coolDown * 1.25)
+                        #expect(try await service.counts().requests == 5)
+
+                        // Retry like the job would.
+                        try await eventually("a call to succeed") {
+                            guard let end = await refusal() else { return true }
+                            #expect(end.code == "api.circuit-open")
+                            return false
+                        }
+                        #expect(api.status.breakers.isEmpty)
+                        return true
                     }
-                    #expect(api.status.breakers.isEmpty)
                 }
             }
         }
@@ -213,8 +222,7 @@ extension ServerTests {
         func hint() async throws {
             let url = try await WebService.shared.value.url
             let limits = InMemoryLimits()
-            var settings = try settings()
-            settings.breaker.coolDown = .seconds(60)
+            let settings = try settings()
             try await withAPI(settings) { sick async throws in
                 try await withAPI(settings) { well async throws in
                     try await withAPI(settings) { fresh async throws in

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 extension ServerTests {
-    @Suite("Responses that go to a file on a full disk", .enabled(if: SmallDisk.isAvailable), .timeLimit(.minutes(5)))
+    @Suite("Responses that go to a file on a full disk", .enabled(if: SmallDisk.isAvailable), .timeLimit(.minutes(30)))
     struct FullDiskTests {
         private func with(
             megabytes: Int = 4, _ body: (SmallDisk, APISubsystem, WebService) async throws -> Void

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 extension ServerTests {
-    @Suite("Metrics of calls", .timeLimit(.minutes(5)))
+    @Suite("Metrics of calls", .timeLimit(.minutes(30)))
     struct MetricsTests {
         @Test("Calls, errors, times, connections and bytes are counted, and no label has a host")
         func counted() async throws {

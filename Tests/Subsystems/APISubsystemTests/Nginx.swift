@@ -82,7 +82,7 @@ final class Nginx: Sendable {
                 location = /to-metadata { return 302 http://169.254.169.254/latest/meta-data/; }
                 location = /private.txt { auth_basic "inside"; auth_basic_user_file passwords; }
                 location = /limited.txt {
-                    limit_req zone=slow; limit_req_status 429; add_header Retry-After 2 always; try_files /hello.txt =404;
+                    limit_req zone=slow; limit_req_status 429; add_header Retry-After 600 always; try_files /hello.txt =404;
                 }
             }
         }

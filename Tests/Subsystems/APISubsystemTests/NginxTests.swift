@@ -4,7 +4,7 @@ import Foundation
 import Testing
 
 extension ServerTests {
-    @Suite("Calls to nginx", .enabled(if: Nginx.isInstalled), .timeLimit(.minutes(5)))
+    @Suite("Calls to nginx", .enabled(if: Nginx.isInstalled), .timeLimit(.minutes(30)))
     struct NginxTests {
         @Test("Files, redirects, compressed bodies and passwords work")
         func plain() async throws {
@@ -47,7 +47,7 @@ extension ServerTests {
                     let ask = RequestParameters(url: "\(nginx.url)/limited.txt")
                     #expect(try await api.call(ask, context(limits: limits)).body == "hello\n")
                     let end = try await api.failure(ask, context(limits: limits))
-                    #expect((end.kind, end.code) == (.throttled(retryAfter: .seconds(2)), "api.429"))
+                    #expect((end.kind, end.code) == (.throttled(retryAfter: .seconds(600)), "api.429"))
                     #expect(try await api.failure(ask, context(limits: limits)).code == "limit.closed")
                 }
             }

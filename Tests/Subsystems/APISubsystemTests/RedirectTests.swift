@@ -6,7 +6,7 @@ import Testing
 
 extension ServerTests {
     /// One server with two names. For limits these are two hosts.
-    @Suite("Redirects and limits", .timeLimit(.minutes(5)))
+    @Suite("Redirects and limits", .timeLimit(.minutes(30)))
     struct RedirectTests {
         /// A call to 127.0.0.1 that redirects to a path on localhost.
         private func throughRedirect(_ url: String, to path: String, timeoutMilliseconds: Int? = nil) throws
@@ -99,7 +99,7 @@ extension ServerTests {
         func connections() async throws {
             let url = try await WebService.shared.value.url
             try await withAPI(try localSettings { $0.connectionsPerHost = 1 }) { api async throws in
-                let silent = RequestParameters(url: "\(other(url))/silence", timeoutMilliseconds: 60_000)
+                let silent = RequestParameters(url: "\(other(url))/silence", timeoutMilliseconds: 240_000)
                 let holder = Call { try await api.call(silent).status }
                 await holder.until { api.status.active > 0 }
                 let call = try throughRedirect(url, to: "/echo")

@@ -87,7 +87,7 @@ struct RequestParametersTests {
 }
 
 extension ServerTests {
-    @Suite("Calls of api.request.v1", .timeLimit(.minutes(5)))
+    @Suite("Calls of api.request.v1", .timeLimit(.minutes(30)))
     struct RequestCallTests {
         private let url: String
 
@@ -204,7 +204,7 @@ extension ServerTests {
         func oversizeFailure() async throws {
             for path in ["bytes/5000", "bytes/5000000", "endless"] {
                 let end = try await failure(
-                    RequestParameters(url: "\(url)/\(path)?status=503", timeoutMilliseconds: 20_000))
+                    RequestParameters(url: "\(url)/\(path)?status=503", timeoutMilliseconds: 240_000))
                 #expect((end.kind, end.code) == (.transient, "api.503"))
                 #expect(end.message.count < 300)
             }

@@ -6,7 +6,7 @@ import RootedFiles
 import Testing
 
 extension ServerTests {
-    @Suite("Responses in files", .timeLimit(.minutes(5)))
+    @Suite("Responses in files", .timeLimit(.minutes(30)))
     struct ResponseFileTests {
         private let url: String
 
@@ -83,7 +83,7 @@ extension ServerTests {
             // In a separate process, where nothing else uses memory.
             await #expect(processExitsWith: .success) { [url = url as String] in
                 let before = residentBytes()
-                let end = try await failure(RequestParameters(url: "\(url)/bomb/200", timeoutMilliseconds: 60_000))
+                let end = try await failure(RequestParameters(url: "\(url)/bomb/200", timeoutMilliseconds: 240_000))
                 #expect((end.kind, end.code) == (.permanent, "api.response-too-large"))
                 // Less than the 200 MiB of the decompressed body.
                 #expect(residentBytes() - before < 100 << 20)
@@ -109,7 +109,7 @@ extension ServerTests {
                 _ = try await api.failure(RequestParameters(url: "\(url)/bytes/5000?status=500", response: .file))
                 let task = Task { [url] in
                     try await api.failure(
-                        RequestParameters(url: "\(url)/endless", timeoutMilliseconds: 60_000, response: .file))
+                        RequestParameters(url: "\(url)/endless", timeoutMilliseconds: 240_000, response: .file))
                 }
                 while try root.files.isEmpty { await Task.yield() }
                 task.cancel()

@@ -5,7 +5,7 @@ import Synchronization
 import Testing
 
 extension ServerTests {
-    @Suite("Retry-After and the fleet's limits", .timeLimit(.minutes(5)))
+    @Suite("Retry-After and the fleet's limits", .timeLimit(.minutes(30)))
     struct ThrottleTests {
         @Test(
             "After Retry-After the whole fleet stops calling the host; only running calls finish",
@@ -107,7 +107,7 @@ extension ServerTests {
             try await withAPI(settings) { api async throws in
                 let holders = [url, url.replacing("127.0.0.1", with: "localhost")].map { host in
                     Task {
-                        try await api.call(RequestParameters(url: "\(host)/silence", timeoutMilliseconds: 60_000))
+                        try await api.call(RequestParameters(url: "\(host)/silence", timeoutMilliseconds: 240_000))
                             .status
                     }
                 }

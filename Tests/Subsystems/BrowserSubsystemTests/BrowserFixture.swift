@@ -11,7 +11,7 @@ import Testing
 @testable import BrowserSubsystem
 
 /// These tests share browsers, because starting them is slow.
-@Suite("Browser jobs in a real browser", .sharedBrowsers, .timeLimit(.minutes(15)))
+@Suite("Browser jobs in a real browser", .sharedBrowsers, .timeLimit(.minutes(30)))
 enum BrowserTests {}
 
 /// Creates one fixture for a whole suite, and deletes it at the end.
@@ -53,7 +53,10 @@ final class BrowserFixture: Sendable {
         settings.pool.instancesMax = 1
         settings.pool.tabsMax = 6
         // Tests wait for tabs like jobs do, and can wait long.
-        settings.leaseWait = .seconds(500)
+        settings.leaseWait = testTimeout * 4
+        (settings.pool.startTimeout, settings.pool.commandTimeout, settings.pool.checkTimeout) = (
+            testTimeout, testTimeout, testTimeout
+        )
         settings.pool.addresses = try AddressPolicy(allowing: ["127.0.0.1"])
         try change(&settings)
         threads = FileThreads(named: "test-files", count: 2)
@@ -104,8 +107,11 @@ final class BrowserFixture: Sendable {
         }
     }
 
+    /// Without a time limit of the test, a visit gets the longest one.
     func visit(_ parameters: VisitParameters, key: String = UUID().uuidString) async throws -> Output {
-        try await run(VisitParameters.type, Array(try JSONEncoder().encode(parameters)), key: key)
+        var parameters = parameters
+        parameters.timeoutMilliseconds = parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsMax
+        return try await run(VisitParameters.type, Array(try JSONEncoder().encode(parameters)), key: key)
     }
 
     func script(
@@ -113,7 +119,11 @@ final class BrowserFixture: Sendable {
         confirm: @escaping @Sendable () async throws -> Void = {},
         report: @escaping @Sendable (JobProgress) -> Void = { _ in }
     ) async throws -> Output {
-        try await run(
+        var parameters = parameters
+        parameters.timeoutMilliseconds = parameters.timeoutMilliseconds ?? ScriptParameters.timeoutMillisecondsMax
+        parameters.stepTimeoutMilliseconds =
+            parameters.stepTimeoutMilliseconds ?? VisitParameters.timeoutMillisecondsMax
+        return try await run(
             ScriptParameters.type, Array(try JSONEncoder().encode(parameters)), key: key, confirm: confirm,
             report: report)
     }

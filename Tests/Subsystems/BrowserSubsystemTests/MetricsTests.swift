@@ -5,7 +5,7 @@ import Testing
 
 @testable import BrowserSubsystem
 
-@Suite("Metrics of browser jobs", .timeLimit(.minutes(15)))
+@Suite("Metrics of browser jobs", .timeLimit(.minutes(30)))
 struct MetricsTests {
     @Test("Jobs, steps, times and bytes are counted, and no label has a URL")
     func counted() async throws {

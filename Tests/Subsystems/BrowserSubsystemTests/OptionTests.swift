@@ -1,5 +1,6 @@
 import FleetModel
 import Foundation
+import TestSupport
 import Testing
 
 @testable import BrowserSubsystem
@@ -161,10 +162,12 @@ extension BrowserTests {
         @Test("Endless alerts end when the job times out, and the error mentions them")
         func storm() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let failure = try await fixture.failure(
-                VisitParameters(url: server.url("alert-storm"), timeoutMilliseconds: 8_000))
-            #expect(failure.code == "browser.timeout")
-            #expect(failure.message.contains("dialogs"))
+            try await withRisingLimit(from: .seconds(4), until: "an error that mentions the dialogs") { limit in
+                let failure = try await fixture.failure(
+                    VisitParameters(url: server.url("alert-storm"), timeoutMilliseconds: Int(limit.milliseconds)))
+                #expect(failure.code == "browser.timeout")
+                return failure.message.contains("dialogs")
+            }
             #expect(try await fixture.visit(VisitParameters(url: server.url("small"))).status.int == 200)
         }
     }

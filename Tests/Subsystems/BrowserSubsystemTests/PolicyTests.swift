@@ -31,7 +31,7 @@ extension BrowserTests {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             let output = try await fixture.visit(
                 VisitParameters(
-                    url: server.url("inside"), selector: "#tried", timeoutMilliseconds: 60_000,
+                    url: server.url("inside"), selector: "#tried", timeoutMilliseconds: 240_000,
                     evaluate: "JSON.parse(document.getElementById('done').textContent)"))
             for name in ["fetch", "redirect", "websocket", "events", "worker", "mapped", "number", "metadata"] {
                 #expect(output.value[name].string == "refused", "\(name)")

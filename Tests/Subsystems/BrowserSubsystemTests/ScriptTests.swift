@@ -1,6 +1,7 @@
 import FleetModel
 import Foundation
 import Synchronization
+import TestSupport
 import Testing
 
 @testable import BrowserSubsystem
@@ -75,13 +76,15 @@ extension BrowserTests {
         @Test("An element that always moves away is not clicked, nor is anything under it")
         func elusiveElement() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let steps = [
-                ScriptStep(.goto(url: server.url("actions") + "#shy", until: .load, selector: nil)),
-                ScriptStep(.click(selector: "#shy", count: 1), timeoutMilliseconds: 2_000),
-            ]
-            let failure = try await fixture.failure(ScriptParameters(steps))
-            #expect(failure.message.contains("step 2 of 2: click #shy"), "\(failure)")
-            #expect(failure.message.contains("does not stop moving"), "\(failure)")
+            try await withRisingLimit(from: .seconds(2), until: "an error that says that it moves") { limit in
+                let steps = [
+                    ScriptStep(.goto(url: server.url("actions") + "#shy", until: .load, selector: nil)),
+                    ScriptStep(.click(selector: "#shy", count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
+                ]
+                let failure = try await fixture.failure(ScriptParameters(steps))
+                #expect(failure.message.contains("step 2 of 2: click #shy"), "\(failure)")
+                return failure.message.contains("does not stop moving")
+            }
         }
 
         @Test(
@@ -92,17 +95,19 @@ extension BrowserTests {
             ])
         func notReady(_ selector: String, _ reason: String) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let failure = try await fixture.failure(
-                ScriptParameters(
-                    [
+            try await withRisingLimit(from: .seconds(3), until: "an error that says '\(reason)'") { limit in
+                let failure = try await fixture.failure(
+                    ScriptParameters([
                         ScriptStep(.goto(url: server.url("actions"), until: .load, selector: nil)),
-                        ScriptStep(.click(selector: selector, count: 1), timeoutMilliseconds: 3_000),
+                        ScriptStep(.click(selector: selector, count: 1), timeoutMilliseconds: Int(limit.milliseconds)),
                     ]))
-            #expect(failure.message.contains(reason), "\(failure)")
-            #expect(failure.message.contains("step 2 of 2: click \(selector)"))
-            #expect(failure.code == (selector == "#nowhere" ? "browser.no-element" : "browser.not-ready"))
-            // Nothing was clicked.
-            #expect(failure.kind == .transient)
+                #expect(failure.message.contains("step 2 of 2: click \(selector)"))
+                // Nothing was clicked.
+                #expect(failure.kind == .transient)
+                guard failure.message.contains(reason) else { return false }
+                #expect(failure.code == (selector == "#nowhere" ? "browser.no-element" : "browser.not-ready"))
+                return true
+            }
         }
 
         @Test("Keys are pressed in the focused element or in a given one")

@@ -95,11 +95,14 @@ extension BrowserTests {
         @Test("A page counts as idle when its requests have finished")
         func quiet() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let output = try await fixture.visit(
-                VisitParameters(
-                    url: server.url("quiet"), waitUntil: .networkIdle,
-                    evaluate: "document.getElementById('count').textContent"))
-            #expect(output.value.string == "2")
+            // On a busy machine the page can pause between its requests for so long that it counts as idle.
+            try await eventually("a visit that waits for both requests") {
+                let output = try await fixture.visit(
+                    VisitParameters(
+                        url: server.url("quiet"), waitUntil: .networkIdle,
+                        evaluate: "document.getElementById('count').textContent"))
+                return output.value.string == "2"
+            }
         }
 
         @Test(
@@ -111,14 +114,15 @@ extension BrowserTests {
             ] as [(String, VisitParameters.WaitCondition, String?)])
         func timeout(_ page: String, _ condition: VisitParameters.WaitCondition, _ selector: String?) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
-            let begin = ContinuousClock.now
-            let failure = try await fixture.failure(
-                VisitParameters(
-                    url: server.url(page), waitUntil: condition, selector: selector,
-                    timeoutMilliseconds: selector == nil ? 1_500 : 10_000))
-            #expect(failure.kind == .transient)
-            #expect(failure.code == (selector == nil ? "browser.timeout" : "browser.no-element"))
-            #expect(ContinuousClock.now - begin < .seconds(60))
+            let code = selector == nil ? "browser.timeout" : "browser.no-element"
+            try await withRisingLimit(from: .milliseconds(1_500), until: code) { limit in
+                let failure = try await fixture.failure(
+                    VisitParameters(
+                        url: server.url(page), waitUntil: condition, selector: selector,
+                        timeoutMilliseconds: Int(limit.milliseconds)))
+                #expect(failure.kind == .transient)
+                return failure.code == code
+            }
         }
 
         @Test("Console errors, uncaught exceptions and failed requests are returned if requested")

@@ -7,7 +7,7 @@ import Testing
 
 @testable import FileSubsystem
 
-@Suite("Large documents and small files", .timeLimit(.minutes(5)))
+@Suite("Large documents and small files", .timeLimit(.minutes(30)))
 struct IsolationTests {
     @Test("While all parse threads are busy, reads continue and parse jobs wait")
     func threadsOfTheirOwn() async throws {

@@ -5,7 +5,7 @@ import Testing
 
 @testable import MemorySubsystem
 
-@Suite("Embedding memories", .timeLimit(.minutes(10)))
+@Suite("Embedding memories", .timeLimit(.minutes(30)))
 struct MemoryEmbeddingTests {
     @Test(
         "If the service is wrong or refuses, searches use the text, and the job fails without quoting it and can be retried",

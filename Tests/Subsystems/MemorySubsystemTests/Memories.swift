@@ -35,7 +35,7 @@ struct Memories: Sendable {
             try await EmbeddingServer.use { server, url in
                 var settings = MemorySettings()
                 settings.embedding = .init(url: url, model: "small", dimensions: EmbeddingServer.dimensions)
-                settings.queryTimeout = .seconds(60)
+                settings.queryTimeout = testTimeout
                 configure(&settings)
                 try await Memories(pool, server, settings).closing(after: body)
             }

@@ -6,7 +6,7 @@ import Testing
 
 @testable import MemorySubsystem
 
-@Suite("Searching memories", .timeLimit(.minutes(10)))
+@Suite("Searching memories", .timeLimit(.minutes(30)))
 struct MemorySearchTests {
     @Test("A memory is found at once by the stems of its language, and rare words count most")
     func text() async throws {

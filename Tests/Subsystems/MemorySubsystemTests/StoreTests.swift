@@ -5,7 +5,7 @@ import Testing
 
 @testable import MemorySubsystem
 
-@Suite("Storing and deleting memories", .timeLimit(.minutes(10)))
+@Suite("Storing and deleting memories", .timeLimit(.minutes(30)))
 struct MemoryStoreTests {
     private static func refusal(_ body: () async throws -> Any) async -> MemoryError.Kind? {
         await #expect(throws: MemoryError.self) { _ = try await body() }?.kind

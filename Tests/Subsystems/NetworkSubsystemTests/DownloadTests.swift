@@ -18,7 +18,7 @@ private func served(_ size: Int) async throws -> Data {
 
 private func sha256(_ data: Data) throws -> String { try FileDigest.hexadecimal(.sha256, of: Array(data)) }
 
-@Suite("Downloads", .timeLimit(.minutes(5)))
+@Suite("Downloads", .timeLimit(.minutes(30)))
 struct DownloadTests {
     @Test("A file is downloaded with its digest, and no partial file is left")
     func whole() async throws {
@@ -222,8 +222,8 @@ struct DownloadTests {
             #expect((gone.kind, gone.code) == (.permanent, "network.http-404"))
             let limits = InMemoryLimits()
             let busy = try await fixture.failure(
-                DownloadParameters(url: server.url(10, "status=503&after=7").url, path: "data:a"), limits: limits)
-            #expect((busy.kind, busy.code) == (.throttled(retryAfter: .seconds(7)), "network.http-503"))
+                DownloadParameters(url: server.url(10, "status=503&after=3000").url, path: "data:a"), limits: limits)
+            #expect((busy.kind, busy.code) == (.throttled(retryAfter: .seconds(3_000)), "network.http-503"))
             #expect(limits.closed.keys.contains("network.host.127.0.0.1"))
             let closed = try await fixture.failure(
                 DownloadParameters(url: server.url(10).url, path: "data:a"), limits: limits)

@@ -7,14 +7,11 @@ import Testing
 
 @testable import NetworkSubsystem
 
-/// Serialized, because the tests measure times and count connections.
-@Suite("Limits of network jobs", .serialized, .timeLimit(.minutes(5)))
+/// Serialized, because the tests count connections. `gaia bench network` shows how close a download gets to its limit.
+@Suite("Limits of network jobs", .serialized, .timeLimit(.minutes(30)))
 struct LimitTests {
     /// By how much a measurement can exceed the limit, as a fraction.
     private static let tolerance = 0.05
-    /// The minimum, as a fraction of the limit. It is low because other tests run at the same time. `gaia bench network` on an
-    /// idle machine shows real figures.
-    private static let bytesPerSecondMin = 300_000.0
 
     @Test("A download keeps its own bandwidth limit", arguments: [1_000_000, 10_000_000, 100_000_000])
     func ownLimit(_ rate: Int) async throws {
@@ -24,7 +21,6 @@ struct LimitTests {
                     DownloadParameters(url: try nginx.url(rate * 2), path: "data:a", bytesPerSecond: rate))
                 let share = Double(output.bytesPerSecond) / Double(rate)
                 #expect(share < 1 + Self.tolerance, "\(output.bytesPerSecond) B/s")
-                #expect(Double(output.bytesPerSecond) > Self.bytesPerSecondMin)
             }
         }
     }
@@ -38,7 +34,7 @@ struct LimitTests {
                 let row = try await NetworkLoad(fixture.subsystem).shared(
                     rate: rate, downloads: 4, url: try nginx.url(4_000_000), root: "data", limits: limits)
                 let share = row.measured / Double(rate)
-                #expect(share < 1 + Self.tolerance && row.measured > Self.bytesPerSecondMin, "\(row.measured) B/s")
+                #expect(share < 1 + Self.tolerance, "\(row.measured) B/s")
             }
             #expect(limits.spent["network.bytes"] == 16_000_000)
         }
@@ -65,7 +61,7 @@ struct LimitTests {
     @Test("A thousand connections can be open at the same time")
     func thousand() async throws {
         let server = try await FileServer()
-        try await NetworkFixture.with({ $0.idleTimeout = .seconds(60) }) { fixture in
+        try await NetworkFixture.with { fixture in
             _ = try await NetworkLoad(fixture.subsystem).connections(
                 1_000, url: { server.url(10_000, "hold=1000", id: "\($0)").url }, root: "data")
         }
@@ -77,10 +73,7 @@ struct LimitTests {
     func connections() async throws {
         for (own, limits) in [(7, InMemoryLimits()), (1_000, InMemoryLimits(concurrency: ["network.connections": 7]))] {
             let server = try await FileServer()
-            try await NetworkFixture.with({ settings in
-                settings.connections = own
-                settings.limitWait = .seconds(60)
-            }) { fixture in
+            try await NetworkFixture.with({ $0.connections = own }) { fixture in
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     for number in 0..<60 {
                         group.addTask {

@@ -32,8 +32,7 @@ final class NetworkFixture: Sendable {
         directory = String(decoding: template.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
         var settings = NetworkSettings()
         settings.addresses = try AddressPolicy(allowing: ["127.0.0.1", "::1"])
-        settings.idleTimeout = .seconds(5)
-        settings.limitWait = .seconds(5)
+        (settings.idleTimeout, settings.limitWait) = (testTimeout, testTimeout)
         try change(&settings)
         subsystem = try NetworkSubsystem(
             settings, roots: try FileRoots([try FileRoot(name: "data", directory: directory)]), threads: threads,

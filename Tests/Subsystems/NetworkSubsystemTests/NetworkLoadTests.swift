@@ -5,7 +5,7 @@ import Testing
 
 @testable import NetworkSubsystem
 
-@Suite("Network load", .serialized, .timeLimit(.minutes(5)))
+@Suite("Network load", .serialized, .timeLimit(.minutes(30)))
 struct NetworkLoadTests {
     @Test("With realistic lookups, the cache answers more than 80 %")
     func cache() async throws {
@@ -24,7 +24,7 @@ struct NetworkLoadTests {
     func transfers() async throws {
         try await PrivateWebServer.with { nginx in
             let server = try await FileServer()
-            try await NetworkFixture.with({ $0.idleTimeout = .seconds(60) }) { fixture in
+            try await NetworkFixture.with { fixture in
                 let load = NetworkLoad(fixture.subsystem)
                 var rows = try await load.throttle(
                     rates: [1_000_000, 10_000_000, 100_000_000], seconds: 3, url: { try nginx.url($0) }, root: "data"

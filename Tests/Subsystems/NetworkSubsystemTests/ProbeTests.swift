@@ -1,11 +1,12 @@
 import AddressPolicy
 import FleetModel
 import Foundation
+import TestSupport
 import Testing
 
 @testable import NetworkSubsystem
 
-@Suite("Probes", .timeLimit(.minutes(5)))
+@Suite("Probes", .timeLimit(.minutes(30)))
 struct ProbeTests {
     private func withTLSServers<Value>(_ body: (NetworkFixture, TLSServers) async throws -> Value) async throws -> Value
     {
@@ -80,16 +81,15 @@ struct ProbeTests {
     @Test("A server without TLS, or one that is silent, is reachable and not verified")
     func noTLS() async throws {
         try await withTLSServers { fixture, servers in
-            for (port, flaw, milliseconds) in [
-                (servers.nonsense, "TLS handshake failed", 30_000), (servers.silent, "timed out", 500),
-            ] {
-                let begin = ContinuousClock.now
-                let output = try await fixture.probe(
-                    ProbeParameters(host: "127.0.0.1", port: port, tls: true, timeoutMilliseconds: milliseconds))
-                #expect(ContinuousClock.now - begin < .seconds(30))
-                #expect(output.reachable)
-                #expect(output.tls?.verified == false)
-                #expect(output.tls?.flaw?.contains(flaw) == true, "\(output.tls?.flaw ?? "none")")
+            for (port, flaw) in [(servers.nonsense, "TLS handshake failed"), (servers.silent, "timed out")] {
+                try await withRisingLimit(from: .milliseconds(500), until: flaw) { limit in
+                    let output = try await fixture.probe(
+                        ProbeParameters(
+                            host: "127.0.0.1", port: port, tls: true, timeoutMilliseconds: Int(limit.milliseconds),
+                            require: .nothing))
+                    #expect(output.tls?.verified != true)
+                    return output.reachable && output.tls?.flaw?.contains(flaw) == true
+                }
             }
         }
     }

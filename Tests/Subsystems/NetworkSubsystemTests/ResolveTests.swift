@@ -32,7 +32,7 @@ final class NameService: Sendable {
     func stop() async throws { try await server.stop() }
 }
 
-@Suite("DNS lookups", .timeLimit(.minutes(5)))
+@Suite("DNS lookups", .timeLimit(.minutes(30)))
 struct ResolveTests {
     private func withNameServer<Value>(_ body: (NetworkFixture) async throws -> Value) async throws -> Value {
         let names = try await NameService.shared.value

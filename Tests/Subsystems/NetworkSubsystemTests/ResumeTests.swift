@@ -6,7 +6,7 @@ import Testing
 
 @testable import NetworkSubsystem
 
-@Suite("Interrupted downloads", .timeLimit(.minutes(5)))
+@Suite("Interrupted downloads", .timeLimit(.minutes(30)))
 struct ResumeTests {
     /// The correct content.
     private func whole(_ fixture: NetworkFixture, _ size: Int) async throws -> Data {
@@ -126,29 +126,31 @@ struct ResumeTests {
 
     @Test("If the server falls silent, the download is resumed with a new connection")
     func stall() async throws {
-        let (url, id) = try await FileServer.shared.value.url(300_000, "stall=100000")
-        try await NetworkFixture.with({ $0.idleTimeout = .milliseconds(300) }) { fixture in
-            // Much shorter than the time limit of the attempt.
-            let output = try await fixture.download(
-                DownloadParameters(url: url, path: "data:a", timeoutMilliseconds: 60_000))
-            #expect((output.bytes, output.resumedBytes) == (300_000, 100_000))
+        try await withRisingLimit(from: .milliseconds(300), until: "only the stall to end a connection") { limit in
+            let (url, id) = try await FileServer.shared.value.url(300_000, "stall=100000")
+            return try await NetworkFixture.with({ $0.idleTimeout = limit }) { fixture in
+                let output = try await fixture.download(DownloadParameters(url: url, path: "data:a"))
+                #expect(output.bytes == 300_000)
+                return try await FileServer.shared.value.asked(id).count == 2 && output.resumedBytes == 100_000
+            }
         }
-        #expect(try await FileServer.shared.value.asked(id).count == 2)
     }
 
     @Test("An attempt that times out after progress does not count, and the next one resumes")
     func continued() async throws {
-        // The server sends enough to count as progress, and then nothing.
-        let (url, _) = try await FileServer.shared.value.url(3_000_000, "stall=2000000")
-        try await NetworkFixture.with({ $0.idleTimeout = .seconds(60) }) { fixture in
-            let stalled = DownloadParameters(url: url, path: "data:a", timeoutMilliseconds: 5_000)
-            let failure = try await fixture.failure(stalled)
-            #expect((failure.kind, failure.code) == (.throttled(retryAfter: .seconds(1)), "network.to-be-continued"))
-            var next = stalled
-            next.timeoutMilliseconds = nil
-            let output = try await fixture.download(next, token: 2)
-            #expect(output.bytes == 3_000_000)
-            #expect(output.resumedBytes > 1_000_000)
+        try await withRisingLimit(from: .seconds(2), until: "an attempt that is to be continued") { limit in
+            // The server sends enough to count as progress, and then nothing.
+            let (url, _) = try await FileServer.shared.value.url(3_000_000, "stall=2000000")
+            return try await NetworkFixture.with { fixture in
+                let stalled = DownloadParameters(url: url, path: "data:a", timeoutMilliseconds: Int(limit.milliseconds))
+                let failure = try await fixture.failure(stalled)
+                guard failure.code == "network.to-be-continued" else { return false }
+                #expect(failure.kind == .throttled(retryAfter: .seconds(1)))
+                let output = try await fixture.download(DownloadParameters(url: url, path: "data:a"), token: 2)
+                #expect(output.bytes == 3_000_000)
+                #expect(output.resumedBytes > 1_000_000)
+                return true
+            }
         }
     }
 

@@ -81,7 +81,7 @@ private func shell(_ script: String, _ more: String = "") -> String {
     return #"{"executable":"/bin/sh","arguments":["-c","\#(text)"]\#(more)}"#
 }
 
-@Suite("process.run.v1", .timeLimit(.minutes(5)))
+@Suite("process.run.v1", .timeLimit(.minutes(30)))
 struct RunJobTests {
     @Test("If the disk is full, the program does not run", .enabled(if: SmallDisk.isAvailable))
     func fullDisk() async throws {

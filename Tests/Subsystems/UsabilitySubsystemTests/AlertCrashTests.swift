@@ -8,7 +8,7 @@ import Testing
 @testable import UsabilitySubsystem
 
 /// Real processes are killed at each step from a batch to the event about its alert.
-@Suite("Alerts and crashes", .timeLimit(.minutes(10)))
+@Suite("Alerts and crashes", .timeLimit(.minutes(30)))
 struct AlertCrashTests {
     private static let settings = ["GAIA_WORKER_SUBSYSTEMS": "usability"]
 

@@ -3,7 +3,7 @@ import Testing
 
 @testable import UsabilitySubsystem
 
-@Suite("Alerts", .timeLimit(.minutes(5)))
+@Suite("Alerts", .timeLimit(.minutes(30)))
 struct AlertTests {
     @Test("An alert escalates, is acknowledged and closed, and each step is one event")
     func life() async throws {

@@ -4,7 +4,7 @@ import Testing
 
 @testable import UsabilitySubsystem
 
-@Suite("Events in partitions and in a hypertable", .timeLimit(.minutes(5)))
+@Suite("Events in partitions and in a hypertable", .timeLimit(.minutes(30)))
 struct StorageContractTests {
     @Test("Repeated, late and unordered events are stored and counted once", arguments: TestSchool.Storage.available)
     func repeats(_ storage: TestSchool.Storage) async throws {

@@ -7,8 +7,8 @@ import Glibc
 
 let pool = try BrowserPool(
     BrowserPoolSettings(
-        instancesMax: 1, warmTabs: 2, startTimeout: .seconds(120), profileParent: CommandLine.arguments[1]))
-try await pool.withTab(within: .seconds(120)) { tab in
+        instancesMax: 1, warmTabs: 2, startTimeout: .seconds(600), profileParent: CommandLine.arguments[1]))
+try await pool.withTab(within: .seconds(600)) { tab in
     tab.session.post(Runtime.Evaluate("while (true) {}"))
     let text = "ready \(pool.browserProcesses.first ?? 0)\n"
     _ = write(STDOUT_FILENO, text, text.utf8.count)

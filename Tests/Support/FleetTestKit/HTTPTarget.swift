@@ -30,6 +30,8 @@ public final class HTTPTarget: Sendable {
 
     /// The URL of the server.
     public var url: String { "http://127.0.0.1:\(listener.port)/" }
+    /// The payload of an `api.request.v1` that calls the server, with the longest time limit.
+    public var payload: [UInt8] { Array(#"{"url":"\#(url)","timeout_ms":240000}"#.utf8) }
     public var requests: [Request] { arrived.value }
 
     @discardableResult

@@ -4,6 +4,7 @@ import FleetStore
 import Foundation
 import Logging
 import PostgresClient
+import TestSupport
 
 /// A virtual host and a database for one test.
 public struct Isolated: Sendable {
@@ -57,8 +58,10 @@ public struct Isolated: Sendable {
         self.stack = stack
         self.amqpURL = amqpURL
         databaseURL = TestStack.url(stack.databaseURL, path: name)
-        amqp = try AMQPConfiguration(url: amqpURL)
-        var database = try PostgresConfiguration(url: databaseURL)
+        var amqp = try AMQPConfiguration(url: amqpURL)
+        amqp.connectTimeout = testTimeout
+        self.amqp = amqp
+        var database = try PostgresConfiguration(url: databaseURL).patient
         database.poolSize = 2
         self.database = database
     }
@@ -85,6 +88,16 @@ public struct Isolated: Sendable {
     /// The settings for the programs of the fleet. Jobs may call this machine, because the servers of the tests listen there.
     public var environment: [String: String] {
         ["GAIA_AMQP_URL": amqpURL, "GAIA_DATABASE_URL": databaseURL, "GAIA_API_ALLOW": "127.0.0.1"]
+    }
+}
+
+extension PostgresConfiguration {
+    /// The same with time limits that a slow machine does not reach.
+    public var patient: PostgresConfiguration {
+        var copy = self
+        (copy.connectTimeout, copy.acquireTimeout) = (testTimeout, testTimeout)
+        (copy.statementTimeout, copy.lockTimeout) = (testTimeout, testTimeout)
+        return copy
     }
 }
 

@@ -84,7 +84,7 @@ public final class Gate: Sendable {
     /// Waits until the gate is open.
     ///
     /// - Throws: `CancellationError` if the waiting task is cancelled.
-    public func pass(within limit: Duration = .seconds(120)) async throws {
+    public func pass(within limit: Duration = testTimeout) async throws {
         try await isOpen.wait(for: "a gate to open", within: limit) { $0 }
     }
 

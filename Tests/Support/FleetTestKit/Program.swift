@@ -85,6 +85,9 @@ public final class ProgramGroup: Sendable {
 
     private init(environment: [String: String]) { self.environment = environment }
 
+    /// Settings of a worker whose lease outlasts the test. If it loses its jobs, the leader has noticed the end of its process.
+    public static let endlessLease = ["GAIA_WORKER_LEASE_MS": "3600000"]
+
     /// Starts `gaia worker` or `gaia dispatcher`. Does not wait until it is ready.
     public func start(
         _ command: String, _ name: String, _ settings: [String: String] = [:]

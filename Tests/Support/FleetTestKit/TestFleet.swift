@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetDispatcher
 import FleetModel
+import FleetStack
 import FleetStore
 import FleetWorker
 import Logging
@@ -25,7 +26,7 @@ public final class TestFleet: Sendable {
         // Some tests send messages that are too large for the default limits of a client.
         var amqp = place.amqp
         amqp.maxBodyBytes *= 4
-        publisher = AMQPPublisher(configuration: amqp, logger: testLogger)
+        publisher = AMQPPublisher(configuration: amqp, publishTimeout: testTimeout, logger: testLogger)
     }
 
     /// Starts a fleet, runs `body`, and drains it.
@@ -98,7 +99,7 @@ public final class TestFleet: Sendable {
         configuration.slotsDefault = 20
         configuration.drain = .seconds(10)
         configuration.exitsOnOverrun = false
-        configuration.startWait = .seconds(30)
+        configuration.startWait = testTimeout
         configure(&configuration)
         let ready = Gate()
         let worker = Worker(configuration, definitions: definitions, logger: testLogger) { ready.open() }
@@ -115,8 +116,9 @@ public final class TestFleet: Sendable {
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
         configuration.poll = .milliseconds(20)
-        configuration.grace = .milliseconds(500)
-        configuration.startWait = .seconds(30)
+        // A worker that starts must take its liveness lock in this time.
+        configuration.grace = .seconds(5)
+        configuration.startWait = testTimeout
         configure(&configuration)
         let ready = Gate()
         let dispatcher = Dispatcher(configuration, logger: testLogger) { ready.open() }
@@ -135,6 +137,18 @@ public final class TestFleet: Sendable {
     /// Stops the worker that was started first, and waits until it has ended.
     public func stopFirstWorker() async throws {
         try await members.withLock { $0.first { $0.name.hasPrefix("worker") } }?.stop()
+    }
+
+    /// Settings for ``stall(_:named:)``. The broker closes a silent connection after two heartbeats and delivers its messages again.
+    public var settingsOfWorkerToStall: [String: String] {
+        ProgramGroup.endlessLease.merging(["GAIA_AMQP_URL": "\(place.amqpURL)?heartbeat=2"]) { $1 }
+    }
+
+    /// Pauses a worker process and shortens its lease in the ledger. A lease that is short from the start could end before the pause.
+    public func stall(_ worker: ChildProcess, named name: String) async throws {
+        guard try await worker.pause() else { throw WaitTimeout("\(name) has ended: \(worker.capturedOutput)") }
+        try await store.pool.script(
+            "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = '\(name)'")
     }
 
     // MARK: Producing

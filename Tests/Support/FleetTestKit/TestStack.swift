@@ -72,10 +72,8 @@ public struct TestStack: Sendable {
         }
         user = broker.user
         management = ManagementAPI(port: port, user: broker.user, password: broker.password)
-        var configuration = try PostgresConfiguration(url: databaseURL)
+        var configuration = try PostgresConfiguration(url: databaseURL).patient
         configuration.poolSize = 4
-        configuration.acquireTimeout = testTimeout
-        configuration.statementTimeout = testTimeout
         configuration.applicationName = "gaia tests"
         administration = PostgresPool(configuration: configuration, logger: testLogger)
         // The pool runs until the process ends, because the stack is needed that long.
@@ -84,7 +82,7 @@ public struct TestStack: Sendable {
             let name = "test_\(getpid())_template"
             try await administration.script("drop database if exists \(name)")
             try await administration.script("create database \(name)")
-            try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name))) {
+            try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
                 _ = try await FleetStore(pool: $0).migrate()
             }
             return name

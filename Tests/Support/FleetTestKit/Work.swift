@@ -21,7 +21,7 @@ public struct Work: JobParameters, Equatable {
     public static func definition(
         _ recorder: Recorder,
         retry: RetryPolicy = RetryPolicy(backoff: .fixed(.milliseconds(20)), attemptsMax: 5),
-        timeout: Duration = .seconds(60),
+        timeout: Duration = .seconds(600),
         run: @escaping @Sendable (Work, JobContext) async throws -> String = { work, _ in work.text }
     ) -> JobDefinition {
         JobDefinition(Work.self, summary: "a test job", retry: retry, timeout: timeout) {

@@ -51,7 +51,7 @@ protocol LockingParameters: JobParameters {
 extension LockingParameters {
     static func definition(_ journal: Journal) -> JobDefinition {
         JobDefinition(Self.self) { (parameters: Self, context: JobContext) -> Int64 in
-            try await context.withLock(parameters.lock, within: .seconds(60)) { lock in
+            try await context.withLock(parameters.lock, within: .seconds(3_600)) { lock in
                 try await Task {
                     try await journal.hold(context.key, lock.token)
                     while try await !journal.isOpen(context.key) { try await Task.sleep(for: .milliseconds(20)) }

@@ -56,7 +56,7 @@ public final class LoopbackSocket: Sendable {
 
     /// - Parameter patience: how long to wait for data, in whole seconds. Then it throws `EAGAIN`.
     public static func connected(
-        to port: UInt16, at host: String = "127.0.0.1", patience: Int = 60
+        to port: UInt16, at host: String = "127.0.0.1", patience: Int = Int(testTimeout.components.seconds)
     ) throws(SocketFailure) -> LoopbackSocket {
         let descriptor = try open(SOCK_STREAM.rawValue)
         var limit = timeval(tv_sec: patience, tv_usec: 0)

@@ -6,7 +6,26 @@ public struct WaitTimeout: Error, CustomStringConvertible {
 
 /// How long a test waits for something that usually happens at once. It is very long, because the machine can be busy, and only
 /// failing tests wait that long.
-public let testTimeout: Duration = .seconds(120)
+public let testTimeout: Duration = .seconds(240)
+
+/// For a time limit of the product that must not fire. It is longer than any test may take, so a test that depends on it fails.
+public let noTimeLimit: Duration = .seconds(3_600)
+
+/// For a time limit of the product that must fire, but also limits the steps before the one that is tested. Repeats the attempt
+/// with twice the limit until the machine was fast enough for those steps.
+///
+/// - Parameter attempt: returns false if the limit fired too early.
+/// - Throws: ``WaitTimeout`` if even a very long limit is too short, or the error of the attempt.
+public func withRisingLimit(
+    from first: Duration, until what: String, isolation: isolated (any Actor)? = #isolation,
+    _ attempt: (Duration) async throws -> Bool
+) async throws {
+    var limit = first
+    while try await !attempt(limit) {
+        guard limit < .seconds(30) else { throw WaitTimeout("a limit of \(limit) was not enough for '\(what)'") }
+        limit *= 2
+    }
+}
 
 /// Polls until the condition is true. For changes in other processes that cannot be awaited in another way, such as a row or the
 /// length of a queue.

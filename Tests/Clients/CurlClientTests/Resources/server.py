@@ -9,6 +9,7 @@ port answers /stats, and /reset sets all counts to zero. Its own requests are no
 import asyncio
 import json
 import os
+import resource
 import ssl
 import sys
 import urllib.parse
@@ -27,6 +28,9 @@ stats = {
     "by_path": {},
     "targets": [],  # of the first hundred requests, in order of arrival
 }
+
+
+gatherings = {}  # the connections that wait in /gather, by target
 
 
 class Connection(asyncio.Protocol):
@@ -139,6 +143,7 @@ class Connection(asyncio.Protocol):
         for name in stats:
             if name not in ("open", "running"):
                 stats[name] = type(stats[name])()
+        gatherings.clear()
         self.answer(200, json.dumps(stats).encode())
 
     def on_echo(self, method, target, headers, body, query):
@@ -147,6 +152,13 @@ class Connection(asyncio.Protocol):
 
     def on_delay(self, method, target, headers, body, query):
         asyncio.get_running_loop().call_later(int(query["ms"]) / 1000, self.answer_if_open, 200, b"ok")
+
+    def on_gather(self, method, target, headers, body, query):
+        """Like /delay, but answers nobody before `count` requests with this target have arrived."""
+        arrived, count = gatherings.setdefault(target, []), int(query["count"])
+        arrived.append(self)
+        for connection in arrived if len(arrived) == count else arrived[count:][-1:]:
+            connection.on_delay(method, target, headers, body, query)
 
     def answer_if_open(self, status, body):
         if self.busy:
@@ -262,6 +274,7 @@ class Connection(asyncio.Protocol):
 
 
 async def main():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     context = None
     if len(sys.argv) == 3:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import websockets.sync.client, websockets.sync.server
 
-GAIA, TIMEOUT, KEY = sys.argv[1], 60, "gk_ada"
+GAIA, TIMEOUT, KEY = sys.argv[1], 240, "gk_ada"
 HOME = Path(tempfile.mkdtemp(prefix="gateway-", dir="/tmp"))
 FILES = HOME / "files"
+PATIENT = dict.fromkeys(("request_ms", "silence_ms", "drain_ms"), 600_000)
 children, tls, background = [], None, ThreadPoolExecutor()
 
 
@@ -70,7 +71,7 @@ def spawn(*command, **environment):
 
 
 def start(until="g serves", command=("gateway", "--name", "g"), database=os.environ["GAIA_DATABASE_URL"], **settings):
-    settings = {"listen": f"127.0.0.1:{PORT}", "stats_listen": f"127.0.0.1:{STATS}", "directory": FILES, **settings}
+    settings = {"listen": f"127.0.0.1:{PORT}", "stats_listen": f"127.0.0.1:{STATS}", "directory": FILES, **PATIENT, **settings}
     variables = {f"GAIA_GATEWAY_{name.upper()}": str(value) for name, value in settings.items() if value}
     child = spawn(GAIA, *command, GAIA_HTTP_TOKEN="a-token-for-tests-only", GAIA_DATABASE_URL=database, **variables)
     eventually(lambda: child.poll() is not None or until in child.log())
@@ -201,10 +202,8 @@ def requests():
     sockets.logger.disabled = True
     threading.Thread(target=sockets.serve_forever, daemon=True).start()
     register("ws", "c", sockets.socket.getsockname()[1])
-    gateway = start(request_ms=5000, silence_ms=8000, body_bytes=100000)
+    gateway = start(body_bytes=100000)
     post = "POST /site/bad HTTP/1.1\r\nHost: a\r\n"
-    slow = [background.submit(raw, text) for text in (post, post + "Content-Length: 9\r\n\r\nx")]
-    held = hold()
 
     same([call(path).status for path in ("/chat", "/chat/x", "/chatter", "/", "/none")], [200, 200, 404, 404, 503])
     same([call(headers={"Host": host}).json["name"] for host in ("Example.ORG:80", "example.org.", "x")], ["b", "b", "a"])
@@ -254,10 +253,19 @@ def requests():
 
     assert 'haproxy_backend_status{proxy="chat"' in call("/metrics", on=connect(STATS)).text
     assert "Statistics Report" in call("/", on=connect(STATS)).text
-    same([one.result() for one in slow] + [held.result().status], [408, 408, 504])
     assert "/bad" not in Echo.seen and KEY not in gateway.log()
     same({file.stat().st_mode & 0o777 for file in FILES.iterdir()}, {0o600})
     assert "Uid:\t0" not in Path(f"/proc/{pid('worker')}/status").read_text()
+
+
+def time_limits():
+    """No other scenario has short limits, because they would hit its requests on a slow machine."""
+    insert("route", prefix="/site", service="chat", is_public=True)
+    start(request_ms=1000, silence_ms=1000)
+    post = "POST /site/bad HTTP/1.1\r\nHost: a\r\n"
+    same([raw(text) for text in (post, post + "Content-Length: 9\r\n\r\nx")], [408, 408])
+    eventually(lambda: call("/chat/hold").status == 504)
+    assert "/site/bad" not in Echo.seen
 
 
 SECRET = b"a secret, with 'quotes' and $igns (32)"

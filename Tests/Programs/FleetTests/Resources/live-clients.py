@@ -6,7 +6,7 @@ from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 URLS, PIDS = os.environ["URLS"].split(), [int(pid) for pid in os.environ["PIDS"].split()]
-KEY, TIMEOUT = os.environ["GAIA_LIVE_KEY"], 100
+KEY, TIMEOUT = os.environ["GAIA_LIVE_KEY"], 240
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["GAIA_AMQP_URL"] + "?heartbeat=0")).channel()
 broker.confirm_delivery()
 

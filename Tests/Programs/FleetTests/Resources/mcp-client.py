@@ -190,7 +190,7 @@ async def leases():
         await a.take()
         link.cut()
         # Only heartbeats keep b alive for as long as a takes to lose its lease, and longer.
-        await sessions(until=lambda found: len(found) == 1 and found[0]["jobs"][0]["running_ms"] > 7000)
+        await sessions(until=lambda found: len(found) == 1 and found[0]["jobs"][0]["running_ms"] > 22000)
         await b("finish_task", "succeeded", id="session/one", outcome="succeeded", summary="done")
         link.is_down = False
         await sessions(until=lambda found: len(found) == 2)
@@ -259,10 +259,10 @@ async def bad_input():
         calls = [request(id, "tools/call", name="next_task") for id in range(17)]
         assert "16 calls are running" in (await answer(b"\n".join(calls)))["error"]["message"]
         end()
-        assert await asyncio.wait_for(process.wait(), 8) == 0
+        assert await process.wait() == 0
 
 
 # The default names of sessions depend on the folder, so tests that run at the same time do not compete for them.
 with tempfile.TemporaryDirectory() as folder:
     os.chdir(folder)
-    asyncio.run(asyncio.wait_for(globals()[sys.argv[2]](), 200))
+    asyncio.run(asyncio.wait_for(globals()[sys.argv[2]](), 900))

@@ -1,0 +1,27 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// Rules of docs/development.md that the compiler and the formatter do not check.
+@Suite("Rules for tests")
+struct TidyTests {
+    /// Whether an assertion has an upper limit on the right of a difference of clock readings, or of a name for a measured time.
+    private func limitsSpeed(_ line: Substring) -> Bool {
+        guard ["#expect", "#require", "assert "].contains(where: { line.contains($0) }) else { return false }
+        let difference = #/(\.now|\.at|time\(\)|monotonic\(\)) - [\w.]+\)? <=? /#
+        let name = #/(took|elapsed|waited|\.duration|\.seconds|\.median) <=? [.\dA-Z]/#
+        return line.contains(difference) || line.contains(name)
+    }
+
+    @Test("No test compares a measured time with an upper limit")
+    func speed() throws {
+        let folder = "\(packageRoot)/Tests"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: folder)
+        where path.hasSuffix(".swift") || path.hasSuffix(".py") {
+            let lines = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).split(separator: "\n")
+            for line in lines where line.utf8.contains(UInt8(ascii: "<")) && limitsSpeed(line) {
+                Issue.record("\(path) fails on a slow machine. Check order or counts instead: \(line)")
+            }
+        }
+    }
+}
