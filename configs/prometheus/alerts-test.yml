@@ -598,6 +598,23 @@ tests:
               summary: "The database does not answer w"
               description: "Check that the database is running, and check the network."
               runbook_url: "docs/monitoring.md#gaiadatabaseunreachable"
+  # GaiaDatabaseWentBack
+  - interval: 1m
+    input_series:
+      - series: 'gaia_fleet_database_failovers{instance="d"}'
+        values: '0x5 1x10'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: GaiaDatabaseWentBack
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaDatabaseWentBack
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The database has failed over or was restored, and may have lost commits"
+              description: "gaia status says since when. Jobs from that time can run again, or be missing."
+              runbook_url: "docs/monitoring.md#gaiadatabasewentback"
   # GaiaSessionsHigh
   - interval: 1m
     input_series:

@@ -286,6 +286,14 @@ groups:
           summary: "The database does not answer {{ $labels.instance }}"
           description: "Check that the database is running, and check the network."
           runbook_url: docs/monitoring.md#gaiadatabaseunreachable
+      - alert: GaiaDatabaseWentBack
+        expr: max(gaia_fleet_database_failovers) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The database has failed over or was restored, and may have lost commits"
+          description: "gaia status says since when. Jobs from that time can run again, or be missing."
+          runbook_url: docs/monitoring.md#gaiadatabasewentback
       - alert: GaiaSessionsHigh
         expr: gaia_fleet_database_sessions / gaia_fleet_database_sessions_max > 0.8
         for: 5m

@@ -197,9 +197,6 @@ public enum AMQPLinkEvent: Sendable {
     case consumerRefused(queue: String, AMQPError)
     /// The consumer has subscribed again to a queue that was cancelled or refused.
     case consumerRestored(queue: String)
-    /// After a connect, a queue had no messages and no consumers. It may be new, and the messages of an older queue with this
-    /// name may be lost.
-    case queueFoundIdle(queue: String)
     /// A memory or disk alarm stops the broker from reading this connection.
     case blocked(reason: String)
     case unblocked

@@ -88,7 +88,4 @@ public struct AMQPQueueStatus: Sendable, Hashable {
         self.messages = messages
         self.consumers = consumers
     }
-
-    /// Whether the queue has no messages and no consumers.
-    public var isIdle: Bool { messages == 0 && consumers == 0 }
 }

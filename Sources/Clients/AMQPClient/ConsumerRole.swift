@@ -98,9 +98,7 @@ final class ConsumerRole: LinkRole {
             let queue = lanes[Int(channel) - 1].subscription.queue
             do throws(AMQPError) {
                 // Consuming from a missing queue would close the channel.
-                if try link.check(queue: queue, channel: setupChannel)?.isIdle == true {
-                    onEvent?(.queueFoundIdle(queue: queue))
-                }
+                try link.check(queue: queue, channel: setupChannel)
                 try subscribe(link, channel: channel)
             } catch {
                 failure = failure ?? error

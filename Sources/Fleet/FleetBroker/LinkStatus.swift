@@ -58,7 +58,7 @@ public final class LinkStatus: Sendable {
                 if state.blockedSince == nil { state.blockedSince = now }
                 state.blockedReason = reason
             case .unblocked: state.unblock(now)
-            case .queueFoundIdle, .channelRenewed: break
+            case .channelRenewed: break
             }
         }
     }

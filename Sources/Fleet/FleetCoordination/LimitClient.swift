@@ -99,6 +99,17 @@ package final class LimitClient: JobLimits {
         closeSignal.notify()
     }
 
+    /// After a failover or a restore: frees the permits that this worker has returned, and reports those that it uses.
+    package func compareWithLedger(_ owner: WorkerEpoch) async throws {
+        try await store.returnPermits(of: owner) { name in
+            state.withLock { $0.table.permits[ExactText(name)]?.isIdle(.now) == false }
+        }
+        state.withLock { state in
+            for name in Array(state.table.permits.keys) { state.table.permits[name]?.hint() }
+        }
+        permitsSignal.notify()
+    }
+
     /// Joins a queue and waits for the result.
     private func wait(_ body: (inout LimitTable, Int64) -> LimitTable.Answer) async throws -> Int64 {
         try Task.checkCancellation()

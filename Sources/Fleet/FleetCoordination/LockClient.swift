@@ -108,6 +108,19 @@ package final class LockClient: Sendable {
         if isReleasing { for await _ in released {} }
     }
 
+    /// After a failover or a restore: releases the locks again whose release the ledger has lost.
+    ///
+    /// - Returns: the attempts that hold a lock which the ledger has lost.
+    package func compareWithLedger(_ owner: WorkerEpoch) async throws -> Set<LockClaimant> {
+        let held = state.withLock { state in
+            state.table.entries.filter { if case .held = $1.phase { $1.claimant.owner == owner } else { false } }.keys
+        }
+        let stored = try await store.lockRequests(of: owner)
+        act { table in stored.filter { table.entries[$0.request] == nil }.map { .release(owner, $0) } }
+        let lost = Set(held).subtracting(stored.map(\.request))
+        return state.withLock { state in Set(lost.compactMap { state.table.entries[$0]?.claimant }) }
+    }
+
     // MARK: Lifecycle
 
     /// Serves the jobs until the task is cancelled.

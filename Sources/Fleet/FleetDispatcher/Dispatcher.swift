@@ -13,6 +13,8 @@ public final class Dispatcher: Service {
     private let logger: Logger
     let pool: PostgresPool
     package let store: FleetStore
+    /// For enqueue requests and unroutable jobs. These can wait for an application's open transaction, and the duties must not.
+    private let requestPool: PostgresPool
     let publisher: AMQPPublisher
     private let consumer: AMQPConsumer
     let publishing = LinkStatus(role: "publish", part: "dispatcher")
@@ -44,8 +46,11 @@ public final class Dispatcher: Service {
         amqp.retriesFirstLogin = true
         amqp.connectionName = "\(configuration.name) publishing"
         let topology = FleetBroker.topology(subsystems: configuration.subsystems)
+        var watched = amqp
+        if amqp.heartbeat == .zero || amqp.heartbeat > Leadership.heartbeat { watched.heartbeat = Leadership.heartbeat }
         publisher = AMQPPublisher(
-            configuration: amqp, topology: topology, logger: logger, onEvent: { [publishing] in publishing.note($0) })
+            configuration: watched, topology: topology, logger: logger, onEvent: { [publishing] in publishing.note($0) }
+        )
         amqp.connectionName = "\(configuration.name) consuming"
         consumer = AMQPConsumer(
             configuration: amqp,
@@ -62,6 +67,11 @@ public final class Dispatcher: Service {
             configuration: pooled, logger: logger,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         store = FleetStore(pool: pool)
+        var requesting = pooled
+        requesting.poolSize = max(1, requesting.poolSize / 2)
+        requestPool = PostgresPool(
+            configuration: requesting, logger: logger,
+            onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         var listening = configuration.database
         listening.applicationName = "gaia scheduled jobs"
         notifications = PostgresListener(
@@ -76,10 +86,9 @@ public final class Dispatcher: Service {
                 try await store.awaitReady(
                     configuration.database, limit: configuration.startWait, logger: logger)
                 try await store.remember(subsystems: configuration.subsystems)
-                let missing = try await FleetBroker.awaitReady(
+                try await FleetBroker.awaitReady(
                     configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),
                     limit: configuration.startWait, logger: logger)
-                try await store.republish(queues: missing, logger)
                 try await declareRemembered()
                 try await serve()
             } catch {
@@ -98,11 +107,8 @@ public final class Dispatcher: Service {
         let subsystems = try await store.knownTypes().subsystems.subtracting(configuration.subsystems).sorted()
         if subsystems.isEmpty { return }
         do {
-            let topology = FleetBroker.topology(subsystems: subsystems)
-            let missing = try await FleetBroker.missingJobQueues(of: topology, configuration.amqp)
-            if try await FleetBroker.provide(topology, configuration.amqp, logger: logger) {
-                try await store.republish(queues: missing, logger)
-            }
+            try await FleetBroker.provide(
+                FleetBroker.topology(subsystems: subsystems), configuration.amqp, logger: logger)
         } catch {
             logger.warning(
                 "the queues of \(subsystems.joined(separator: ", ")) could not be declared; run gaia topology apply: \(error)"
@@ -113,11 +119,12 @@ public final class Dispatcher: Service {
     private enum Part { case stopped, other }
 
     private func serve() async throws {
+        let requestStore = FleetStore(pool: requestPool)
         let requests = EnqueueService(
-            store: store, publisher: publisher, consumer: consumer, name: configuration.name,
+            store: requestStore, publisher: publisher, consumer: consumer, name: configuration.name,
             payloadBytesMax: configuration.payloadBytesMax, metrics: self.requests, logger: logger)
         let unroutable = UnroutableService(
-            store: store, publisher: publisher, configuration: configuration, logger: logger)
+            store: requestStore, publisher: publisher, configuration: configuration, logger: logger)
         let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
         let resultsDue = AsyncSignal()
         let record = self.leadership
@@ -134,7 +141,10 @@ public final class Dispatcher: Service {
                 ReleaseDuty(
                     store: store, poll: configuration.poll, jobsDue: jobsDue, record: record, logger: logger),
                 RetainDuty(store: store, retention: configuration.retention, record: record, logger: logger),
-                LostQueueDuty(store: store, poll: configuration.poll, jobsDue: jobsDue, record: record, logger: logger),
+                CompareDuty(
+                    QueueComparison(store: store, publisher: publisher, amqp: configuration.amqp), link: publishing,
+                    record: record,
+                    logger: logger),
                 RescueDuty(
                     store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
                     record: record,
@@ -149,7 +159,7 @@ public final class Dispatcher: Service {
                 MemoryDuty(store: store),
                 RegistryDuty(store: store, doubtfulTime: configuration.doubtfulTime, logger: logger),
                 MeasureDuty(store: store, record: record),
-            ], record: record)
+            ], record: record, hasBroker: { [publisher] in publisher.isConnected })
         try await withThrowingTaskGroup(of: Part.self) { group in
             func add(_ body: @escaping @Sendable () async throws -> Void) {
                 group.addTask {
@@ -157,6 +167,7 @@ public final class Dispatcher: Service {
                     return .other
                 }
             }
+            add { try await self.requestPool.run() }
             add { try await self.publisher.run() }
             add { try await self.consumer.run() }
             add { await leadership.run() }
@@ -181,6 +192,7 @@ public final class Dispatcher: Service {
                 await self.consumer.close()
                 await self.publisher.close()
                 await self.notifications.close()
+                await self.requestPool.close()
                 return .stopped
             }
             logger.info("dispatcher \(configuration.name) serves")

@@ -9,7 +9,7 @@
 ///
 ///  leader (advisory lock, term) ─┬─ StageDuty      jobs due ──▶ gaia.jobs, confirmed ──▶ removed
 ///                                ├─ RescueDuty     dead worker ──▶ its epoch ends, its jobs are due
-///                                ├─ LostQueueDuty  dead worker's jobs from a deleted queue ──▶ due
+///                                ├─ CompareDuty    job without a message ──▶ due
 ///                                ├─ CronDuty       a schedule's tick ──▶ a scheduled job
 ///                                ├─ ReleaseDuty    job of a paused type ──▶ due when the type is resumed
 ///                                ├─ CancelDuty     paused job that was cancelled ──▶ ended

@@ -20,6 +20,9 @@ protocol Duty: Sendable {
 /// and another dispatcher takes over. A leader that hangs keeps its session. So it must also renew its term every second, and a
 /// follower that sees no renewal for a while ends the session. Each new leader begins a term. Every write of a duty names its
 /// term, so a late write of a deposed leader matches no row.
+///
+/// A leader that has lost the broker steps down if a follower has one. Followers show that with a shared advisory lock. If no
+/// dispatcher has a broker, the leader stays, because some duties need only the database.
 struct Leadership: Sendable {
     let store: FleetStore
     let name: String
@@ -27,6 +30,7 @@ struct Leadership: Sendable {
     let duties: [any Duty]
     let record: LeadershipRecord
     private let database: PostgresConfiguration
+    private let hasBroker: @Sendable () -> Bool
 
     /// How often a follower tries to take the lock. A takeover should take at most twice as long.
     static let attemptInterval: Duration = .milliseconds(100)
@@ -34,11 +38,20 @@ struct Leadership: Sendable {
     static let renewInterval: Duration = .seconds(1)
     /// A leader that has not renewed its term for this long is deposed.
     static let lease: Duration = .seconds(4)
+    /// The heartbeat of the connection that the leader publishes on. A silent broker is noticed after two of them.
+    static let heartbeat: Duration = .seconds(3)
+    /// How long a leader can be without the broker. If the broker is gone for all, the followers have noticed that by then.
+    static let brokerGrace: Duration = .seconds(2)
+    /// How long a dispatcher without the broker leaves the lock to one that has it. That one may hang.
+    static let deference: Duration = .seconds(30)
+    /// How long the duties wait after the database has lost commits. Meanwhile workers cancel the jobs whose claims were lost.
+    static let settling: Duration = .seconds(2)
 
     init(
         store: FleetStore, database: PostgresConfiguration, name: String, logger: Logger, duties: [any Duty],
-        record: LeadershipRecord
+        record: LeadershipRecord, hasBroker: @escaping @Sendable () -> Bool
     ) {
+        self.hasBroker = hasBroker
         self.record = record
         self.store = store
         self.name = name
@@ -56,15 +69,12 @@ struct Leadership: Sendable {
             let dedicated = PostgresDedicated(configuration: database, logger: logger)
             do {
                 let session = try await dedicated.connect()
-                var watch = LeaderWatch(lease: Self.lease)
-                while try await !FleetStore.takeLeadership(on: session) {
-                    try await Task.sleep(for: Self.attemptInterval)
-                    try await look(&watch, on: session)
-                }
+                try await follow(on: session)
+                let mayHaveLost = try await checkTimeline()
                 let term = try await FleetStore.beginTerm(name: name, on: session)
                 // Reset only here: connecting and locking also succeed on a read-only database.
                 failures = 0
-                await lead(term, until: dedicated)
+                await lead(term, after: mayHaveLost ? Self.settling : .zero, until: dedicated)
             } catch {
                 if !Task.isCancelled {
                     failures += 1
@@ -77,6 +87,34 @@ struct Leadership: Sendable {
         }
     }
 
+    /// Returns when this dispatcher has the leader's lock.
+    private func follow(on session: PostgresSession) async throws {
+        var watch = LeaderWatch(lease: Self.lease)
+        var isReady = false
+        var defersUntil = ContinuousClock.now + Self.deference
+        while true {
+            if hasBroker() != isReady {
+                isReady.toggle()
+                try await FleetStore.setReady(isReady, on: session)
+            }
+            let defers = !isReady && .now < defersUntil
+            let yields = defers ? try await FleetStore.isFollowerReady(on: session) : false
+            if !yields, try await FleetStore.takeLeadership(on: session) { break }
+            try await Task.sleep(for: Self.attemptInterval)
+            try await look(&watch, on: session)
+            if watch.hasLeader { defersUntil = .now + Self.deference }
+        }
+        if isReady { try await FleetStore.setReady(false, on: session) }
+    }
+
+    /// - Returns: whether the database may have lost commits.
+    @discardableResult
+    private func checkTimeline() async throws -> Bool {
+        guard let change = try await store.checkTimeline() else { return false }
+        logger.warning("\(change.text) Jobs that the ledger still has are finished; see docs/operations.md")
+        return change.cause != .crash
+    }
+
     /// Ends the session of a leader that has not renewed its term during its lease.
     private func look(_ watch: inout LeaderWatch, on session: PostgresSession) async throws {
         let now = ContinuousClock.now
@@ -87,7 +125,7 @@ struct Leadership: Sendable {
         }
     }
 
-    private func lead(_ term: Int64, until dedicated: PostgresDedicated) async {
+    private func lead(_ term: Int64, after delay: Duration, until dedicated: PostgresDedicated) async {
         logger.notice("\(name) leads, term \(term)")
         record.begin(term)
         defer { record.end() }
@@ -98,10 +136,15 @@ struct Leadership: Sendable {
                 }
             }
             group.addTask { await keep(term) }
+            group.addTask { await awaitBetterLeader() }
             for duty in duties {
-                group.addTask { await perform(duty, term: term) }
+                group.addTask {
+                    // Cancellation ends the sleep, and then the duty does not start.
+                    if delay > .zero { try? await Task.sleep(for: delay) }
+                    await perform(duty, term: term)
+                }
             }
-            // The connection is lost or the term has ended. Duties end only by cancellation.
+            // The connection is lost, the term has ended, or the leader steps down. Duties end only by cancellation.
             await group.next()
             group.cancelAll()
             await dedicated.close()
@@ -112,6 +155,7 @@ struct Leadership: Sendable {
     private func keep(_ term: Int64) async {
         while !Task.isCancelled {
             do {
+                try await checkTimeline()
                 guard try await store.renewTerm(term) else {
                     logger.warning("\(name) no longer leads, because another dispatcher has begun a term")
                     return
@@ -121,6 +165,23 @@ struct Leadership: Sendable {
             }
             // Cancellation ends the sleep and then the loop.
             try? await Task.sleep(for: Self.renewInterval)
+        }
+    }
+
+    /// Returns when the broker is lost and a follower has it, or when the task is cancelled.
+    private func awaitBetterLeader() async {
+        var connectedAt = ContinuousClock.now
+        while !Task.isCancelled {
+            do {
+                try await Task.sleep(for: Self.attemptInterval * 2)
+                if hasBroker() { connectedAt = .now }
+                guard .now - connectedAt >= Self.brokerGrace, try await store.isFollowerReady() else { continue }
+                return logger.warning(
+                    "\(name) no longer leads, because it has lost the broker and another dispatcher has not")
+            } catch {
+                // `keep` reports an outage of the database.
+                logger.debug("the followers could not be read: \(error)")
+            }
         }
     }
 
@@ -157,6 +218,8 @@ package struct LeaderWatch: Sendable {
         self.lease = lease
         (looked, since) = (now, now)
     }
+
+    var hasLeader: Bool { sign != nil }
 
     /// - Returns: the leader, if it hangs.
     package mutating func hungLeader(_ sign: LeaderLiveness?, at now: ContinuousClock.Instant) -> LeaderLiveness? {

@@ -179,6 +179,10 @@ final class LeadershipRecord: Sendable {
                 "database_transaction_ids", "Transaction ids in use. At 2e9 the server stops accepting writes.",
                 Double(fleet.transactionIDs)
             ),
+            (
+                "database_failovers", "Failovers and restores of the database in the last day.",
+                Double(fleet.timelineChanges)
+            ),
             ("ledger_bytes", "Size of the job table with its indexes.", Double(fleet.ledgerBytes)),
         ].map { name, help, value in
             MetricSample("gaia_fleet_\(name)", .gauge, help: "\(help) Only the leader reports it.", value: value)

@@ -31,7 +31,7 @@ struct StageDuty: Duty {
                 "stage: \(row.identity) cannot be published and was removed from gaia.scheduled_job: \(row.reason)")
         }
         try await store.discardUnreadable(unreadable, term: term)
-        if found.isEmpty { return unreadable.isEmpty ? try await untilNext() : .zero }
+        if found.isEmpty { return unreadable.isEmpty ? try await untilNext(ignoringLocked: true) : .zero }
         // Publish exactly the payload with which the ledger will compare the claim.
         let due = try await normalise(found, term: term)
         let time = WallClock.milliseconds
@@ -94,8 +94,8 @@ struct StageDuty: Duty {
     }
 
     /// The time until the next row is due, but at most the poll interval, because other processes can add rows.
-    private func untilNext() async throws -> Duration {
-        min(try await store.nextDue() ?? poll, poll)
+    private func untilNext(ignoringLocked: Bool = false) async throws -> Duration {
+        min(try await store.nextDue(ignoringLocked: ignoringLocked) ?? poll, poll)
     }
 }
 

@@ -30,12 +30,6 @@ struct UnroutableService: Sendable {
     /// consumers of a deleted queue only while no new queue has its name. Otherwise they wait forever without getting messages.
     private static let absence: Duration = .seconds(1)
 
-    /// One loss can cause many unroutable jobs. The ledger is searched for a queue's jobs only once in this time.
-    private static let searchInterval: Duration = .seconds(10)
-
-    /// When the jobs of each queue were last published again.
-    private typealias Searches = [String: ContinuousClock.Instant]
-
     /// Runs until the task is cancelled.
     func run() async {
         var amqp = configuration.amqp
@@ -55,7 +49,6 @@ struct UnroutableService: Sendable {
                     )
                 }
             }
-            var searches = Searches()
             for await batch in consumer.deliveries {
                 var open = batch
                 var refusals = 0
@@ -66,7 +59,7 @@ struct UnroutableService: Sendable {
                             if count % 10 == 1 {
                                 logger.warning("\(open.count) jobs that match no queue could not be moved: \(error)")
                             }
-                        }, { try await serve(&open, &searches, consumer, canReturn: refusals < Self.refusalsMax) })
+                        }, { try await serve(&open, consumer, canReturn: refusals < Self.refusalsMax) })
                 } catch {
                     return  // Cancelled: these messages return to their queue.
                 }
@@ -80,21 +73,18 @@ struct UnroutableService: Sendable {
     ///   queue must not block the others.
     /// - Throws: if messages are left.
     private func serve(
-        _ open: inout [AMQPDelivery], _ searches: inout Searches, _ consumer: AMQPConsumer, canReturn: Bool
+        _ open: inout [AMQPDelivery], _ consumer: AMQPConsumer, canReturn: Bool
     ) async throws {
         let types = try await store.knownTypes()
         var withQueue: Set<String> = []
         if canReturn {
             for subsystem in types.subsystems.intersection(open.map { subsystemName($0) }) {
-                // Another process may have declared the queue since. Then these jobs can be the only sign that it was lost.
-                let lost = Set(open.filter { subsystemName($0) == subsystem }.map(queue)).filter { queue in
-                    searches[queue].map { .now - $0 >= Self.searchInterval } ?? true
-                }
-                guard try await declareQueues(of: subsystem, lost: lost) else { continue }
-                withQueue.insert(subsystem)
-                for queue in lost { searches[queue] = .now }
+                if try await declareQueues(of: subsystem) { withQueue.insert(subsystem) }
             }
         }
+        // A marker has done its part if its queue is bound again. The leader publishes another.
+        consumer.acknowledge(open.filter { QueueMarker($0) != nil }.map(\.tag))
+        open.removeAll { QueueMarker($0) != nil }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
         var dead: [JobIdentity?] = []
         for delivery in open {
@@ -168,12 +158,6 @@ struct UnroutableService: Sendable {
 
     private func subsystemName(_ delivery: AMQPDelivery) -> String { String(typeName(delivery).prefix { $0 != "." }) }
 
-    /// The queue that the message should have reached.
-    private func queue(_ delivery: AMQPDelivery) -> String {
-        let isUrgent = delivery.routingKey.hasPrefix(FleetBroker.urgentPrefix)
-        return (isUrgent ? FleetBroker.urgentQueue : FleetBroker.jobsQueue)(subsystemName(delivery))
-    }
-
     private func reason(_ delivery: AMQPDelivery, _ types: KnownTypes) -> String {
         do throws(JobTypeError) {
             let type = try JobType(validating: String(typeName(delivery)))
@@ -196,21 +180,23 @@ struct UnroutableService: Sendable {
         return again
     }
 
-    /// Declares the queues, and publishes the jobs of those again that are missing or were `lost`.
-    ///
     /// - Returns: false if this dispatcher has no permission to declare one, or if a queue with other arguments has its name.
-    private func declareQueues(of subsystem: String, lost: Set<String>) async throws -> Bool {
+    private func declareQueues(of subsystem: String) async throws -> Bool {
         do {
             let topology = FleetBroker.topology(subsystems: [subsystem])
-            let missing = lost.union(try await FleetBroker.missingJobQueues(of: topology, configuration.amqp))
-            if !missing.isEmpty { try await Task.sleep(for: Self.absence) }
-            guard try await FleetBroker.provide(topology, configuration.amqp, logger: logger) else { return false }
-            try await store.republish(queues: missing, logger)
-            return true
+            if try await isQueueMissing(subsystem) { try await Task.sleep(for: Self.absence) }
+            return try await FleetBroker.provide(topology, configuration.amqp, logger: logger)
         } catch let error as AMQPError {
             guard error.isLasting else { throw error }
             logger.warning("the queues of \(subsystem) cannot be declared: \(error)")
             return false
+        }
+    }
+
+    private func isQueueMissing(_ subsystem: String) async throws -> Bool {
+        try await AMQPSession.withConnection(configuration.amqp) { session in
+            if try await session.queueStatus(FleetBroker.jobsQueue(subsystem)) == nil { return true }
+            return try await session.queueStatus(FleetBroker.urgentQueue(subsystem)) == nil
         }
     }
 }

@@ -158,8 +158,7 @@ public final class HTTPService: Service {
         try await store.awaitReady(configuration.database, limit: limit, logger: logger)
         try await store.remember([SessionTask.definition])
         let topology = FleetBroker.topology(subsystems: [SessionTask.type.subsystem], live: true)
-        let missing = try await FleetBroker.awaitReady(configuration.amqp, topology, limit: limit, logger: logger)
-        try await store.republish(queues: missing, logger)
+        try await FleetBroker.awaitReady(configuration.amqp, topology, limit: limit, logger: logger)
     }
 
     private func serve() async throws {

@@ -1,15 +1,17 @@
 import FleetModel
 import PostgresClient
 
-/// The end of one attempt. It is written only if the attempt's token still owns the job.
+/// The end of one attempt. It is written only if the attempt's epoch and token still own the job.
 public struct Completion: Sendable {
     public let identity: JobIdentity
+    public let owner: WorkerEpoch
     public let token: Int64
     public let attempt: Int
     public let settlement: Settlement
 
-    public init(identity: JobIdentity, token: Int64, attempt: Int, settlement: Settlement) {
+    public init(identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement) {
         self.identity = identity
+        self.owner = owner
         self.token = token
         self.attempt = attempt
         self.settlement = settlement
@@ -100,20 +102,19 @@ extension FleetStore {
 
     /// Frees jobs that do not run, but that this epoch may have claimed by a call whose answer was lost.
     public func disown(_ identities: [JobIdentity], by owner: WorkerEpoch) async throws {
+        try await disown(claims(of: identities, by: owner))
+    }
+
+    /// The claims that an epoch has on these jobs.
+    package func claims(of identities: [JobIdentity], by owner: WorkerEpoch) async throws -> [ClaimID] {
         let named: [PostgresValue] = [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
-        let owned = try await pool.execute(SQL.owned, owner.values + named)
-        try await disown(owned.map { try ClaimID(JobIdentity(subsystem: $0.get(0), key: $0.get(1)), token: $0.get(2)) })
+        return try await pool.execute(SQL.owned, owner.values + named).map(ClaimID.init)
     }
 
     /// The write names tokens, because it can reach the database late, after this epoch has claimed and started the jobs again.
     package func disown(_ claims: [ClaimID]) async throws {
         if claims.isEmpty { return }
-        try await pool.execute(
-            SQL.disown,
-            [
-                .textArray(claims.map(\.identity.subsystem)), .textArray(claims.map(\.identity.key)),
-                .int64Array(claims.map(\.token)),
-            ])
+        try await pool.execute(SQL.disown, claims.values)
     }
 
     /// Deletes waiters that got their result.
@@ -145,7 +146,8 @@ extension FleetStore {
             SQL.readBack,
             [
                 .textArray(completions.map { $0.identity.subsystem }), .textArray(completions.map { $0.identity.key }),
-                .int64Array(completions.map { $0.token }),
+                .int64Array(completions.map { $0.token }), .int64Array(completions.map { $0.owner.worker }),
+                .int32Array(completions.map { $0.owner.epoch }),
             ])
     }
 
@@ -174,7 +176,8 @@ extension FleetStore {
         return [
             subsystems, keys, .int64Array(completions.map { $0.token }),
             .textArray(completions.map { $0.settlement.state.rawValue }), .textArray(outputs), .textArray(errors),
-            .int64Array(delays), .boolArray(spends),
+            .int64Array(delays), .boolArray(spends), .int64Array(completions.map { $0.owner.worker }),
+            .int32Array(completions.map { $0.owner.epoch }),
         ]
     }
 }

@@ -30,7 +30,10 @@ public struct JobDiagnostics: Sendable {
     public let deadlineAt: String?
     public let isLate: Bool
     public let crashes: Int
-    public let isUrgent: Bool
+    public let isUrgent, isRepeatable: Bool
+    /// When its message was last known to exist, and whether a comparison with its queue has shown that it is lost since.
+    public let messageSeenAt: String?
+    public let isMessageLost: Bool
     public let owner: Owner?
     /// Why the dispatcher will publish it: `scheduled`, `retry`, `recheck`, `answer` or `held`.
     public let scheduledReason: String?
@@ -109,7 +112,9 @@ extension FleetStore {
             wait: try row.get("wait_ms", as: Int64?.self).map { .milliseconds($0) },
             waitsForJobs: try row.get("waits_for_jobs", as: Bool?.self) ?? false,
             deadlineAt: try time("deadline_at"), isLate: try row.get("is_late", as: Bool?.self) ?? false,
-            crashes: Int(try row.get("crashes", as: Int16.self)), isUrgent: try row.get("urgent"), owner: owner,
+            crashes: Int(try row.get("crashes", as: Int16.self)), isUrgent: try row.get("urgent"),
+            isRepeatable: try row.get("repeatable"), messageSeenAt: try time("message_seen_at"),
+            isMessageLost: try row.get("is_lost", as: Bool?.self) ?? false, owner: owner,
             scheduledReason: try text("scheduled_reason"), isDue: try row.get("is_due", as: Bool?.self) ?? false,
             cancelRequest: cancelRequest, pause: pause, awaitedLock: lock, heldLocks: try text("locks_held"),
             progress: try text("fraction").map { ($0, try text("note")) },

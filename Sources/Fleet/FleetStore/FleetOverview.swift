@@ -63,6 +63,10 @@ public struct FleetOverview: Sendable, Equatable {
     public var isStandby = false
     /// Whether the server or the database makes all sessions read-only.
     public var isReadOnly = false
+    /// The failover, restore or crash of the last day that can have lost the most.
+    public var timelineChange: TimelineChange?
+    /// Jobs that were recently found without a message, and published again.
+    public var lostMessages = 0
 
     public init() {}
 }
@@ -85,6 +89,8 @@ extension FleetStore {
         (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
         (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
         (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
+        overview.timelineChange = try TimelineChange(row)
+        overview.lostMessages = try await queueRecords().map(\.lostJobs).reduce(0, +)
         for row in try await pool.execute(SQL.pullOverview, [.int64(Int64(FleetOverview.countMax))]) {
             overview.pulled[try row.get("name", as: String.self)] = try FleetOverview.Pulled(
                 offered: row.get("offered"), running: row.get("running"), workers: row.get("workers"),

@@ -33,6 +33,8 @@ public struct FleetState: Sendable, Equatable {
     public let transactionIDs: Int
     /// The table of jobs with its indexes.
     public let ledgerBytes: Int
+    /// Failovers and restores of the database in the last day.
+    public let timelineChanges: Int
 }
 
 extension FleetStore {
@@ -51,6 +53,6 @@ extension FleetStore {
             schedulesSkipping: try number("schedules_skipping"),
             sessions: try number("sessions"), sessionsMax: try number("sessions_max"),
             transactionSeconds: try row.get("transaction_seconds"), transactionIDs: try number("transaction_ids"),
-            ledgerBytes: try number("ledger_bytes"))
+            ledgerBytes: try number("ledger_bytes"), timelineChanges: try number("timeline_changes"))
     }
 }

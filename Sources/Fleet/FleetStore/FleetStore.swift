@@ -45,7 +45,7 @@ public struct FleetStore: Sendable {
 
     /// Class of the workers' liveness locks: the advisory lock (class, worker id). The bytes spell "GAIA".
     public static let livenessLockClass: Int32 = 0x4741_4941
-    /// Class of the leader's advisory lock (class, 1).
+    /// Class of the leader's advisory lock (class, 1). Followers share (class, 2).
     public static let leaderLockClass: Int32 = 0x4741_4942
     /// Advisory lock: one migration runs at a time.
     static let migrationLock: Int64 = 0x4741_4941_0000_0001
@@ -86,7 +86,6 @@ enum SQL {
     static let pauseList = statement("pause-list", EmbeddedText.pause_list_sql)
     static let hold = statement("hold", EmbeddedText.hold_sql)
     static let releaseHeld = statement("release-held", EmbeddedText.release_held_sql)
-    static let scheduleLostJobs = statement("schedule-lost-jobs", EmbeddedText.schedule_lost_jobs_sql)
     static let explain = statement("explain", EmbeddedText.explain_sql)
     static let explainOffer = statement("explain-offer", EmbeddedText.explain_offer_sql)
     static let fill = statement("fill", EmbeddedText.fill_sql)
@@ -122,6 +121,8 @@ enum SQL {
     static let zoneNow = statement("zone-now", EmbeddedText.zone_now_sql)
     static let zoneNames = statement("zone-names", EmbeddedText.zone_names_sql)
     static let takeLeadership = statement("take-leadership", EmbeddedText.take_leadership_sql)
+    static let followerReady = statement("follower-ready", EmbeddedText.follower_ready_sql)
+    static let followers = statement("followers", EmbeddedText.followers_sql)
     static let beginTerm = statement("begin-term", EmbeddedText.begin_term_sql)
     static let renewTerm = statement("renew-term", EmbeddedText.renew_term_sql)
     static let watchLeader = statement("watch-leader", EmbeddedText.watch_leader_sql)
@@ -172,6 +173,25 @@ enum SQL {
     static let jobTypes = statement("job-types", EmbeddedText.job_types_sql)
     static let needsSubsystem = statement("needs-subsystem", EmbeddedText.needs_subsystem_sql)
     static let forgetTypes = statement("forget-types", EmbeddedText.forget_types_sql)
+
+    static let queueOpen = statement("queue-open", EmbeddedText.queue_open_sql)
+    static let queueMarked = statement("queue-marked", EmbeddedText.queue_marked_sql)
+    static let queuePassed = statement("queue-passed", EmbeddedText.queue_passed_sql)
+    static let queueConfirm = statement("queue-confirm", EmbeddedText.queue_confirm_sql)
+    static let queueCompare = statement("queue-compare", EmbeddedText.queue_compare_sql)
+    static let messagesSeen = statement("messages-seen", EmbeddedText.messages_seen_sql)
+    static let messagesReported = statement("messages-reported", EmbeddedText.messages_reported_sql)
+    static let queueList = statement("queue-list", EmbeddedText.queue_list_sql)
+    static let doubtWorkers = statement("doubt-workers", EmbeddedText.doubt_workers_sql)
+    static let resendResults = statement("resend-results", EmbeddedText.resend_results_sql)
+
+    static let checkTimeline = statement("check-timeline", EmbeddedText.check_timeline_sql)
+    static let server = statement("server", EmbeddedText.server_sql)
+    static let rechecked = statement("rechecked", EmbeddedText.rechecked_sql)
+    static let abandon = statement("abandon", EmbeddedText.abandon_sql)
+    static let lockOwned = statement("lock-owned", EmbeddedText.lock_owned_sql)
+    static let limitOwned = statement("limit-owned", EmbeddedText.limit_owned_sql)
+    static let limitReturn = statement("limit-return", EmbeddedText.limit_return_sql)
 
     static let offer = statement("offer", EmbeddedText.offer_sql)
     static let offersReturn = statement("offers-return", EmbeddedText.offers_return_sql)

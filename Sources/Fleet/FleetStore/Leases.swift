@@ -241,6 +241,20 @@ extension FleetStore {
         try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).only().get(0)
     }
 
+    /// Shows the leader whether this follower is connected to the broker. Call it only when that changes.
+    package static func setReady(_ isReady: Bool, on session: PostgresSession) async throws {
+        _ = try await session.execute(SQL.followerReady, [.int32(leaderLockClass), .bool(isReady)])
+    }
+
+    /// Whether a follower is connected to the broker.
+    package static func isFollowerReady(on session: PostgresSession) async throws -> Bool {
+        try await session.execute(SQL.followers, [.int32(leaderLockClass)]).only().get(0)
+    }
+
+    package func isFollowerReady() async throws -> Bool {
+        try await pool.withConnection { try await Self.isFollowerReady(on: $0) }
+    }
+
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
     public static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
         try await session.execute(SQL.beginTerm, [.text(name)]).only().get(0)

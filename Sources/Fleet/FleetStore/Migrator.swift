@@ -33,6 +33,7 @@ public struct Migration: Sendable, Equatable {
         step(17, "workflows", EmbeddedText.m0017_workflows_sql),
         step(18, "releases", EmbeddedText.m0018_releases_sql),
         step(19, "failed upstreams", EmbeddedText.m0019_failed_upstreams_sql),
+        step(20, "timeline", EmbeddedText.m0020_timeline_sql),
     ]
 
     private static func step(_ version: Int32, _ name: String, _ sql: String) -> Migration {

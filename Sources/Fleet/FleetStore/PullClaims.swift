@@ -7,6 +7,18 @@ public struct ClaimID: Sendable, Hashable {
     public let token: Int64
 
     public init(_ identity: JobIdentity, token: Int64) { (self.identity, self.token) = (identity, token) }
+
+    /// From the columns subsystem, key and token.
+    init(_ row: PostgresRow) throws {
+        try self.init(JobIdentity(subsystem: row.get(0), key: row.get(1)), token: row.get(2))
+    }
+}
+
+extension [ClaimID] {
+    /// Subsystems, keys and tokens.
+    var values: [PostgresValue] {
+        [.textArray(map(\.identity.subsystem)), .textArray(map(\.identity.key)), .int64Array(map(\.token))]
+    }
 }
 
 /// A pull worker's request for jobs.
@@ -64,7 +76,7 @@ public struct PulledAttempt: Sendable {
     }
 
     /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
-    fileprivate func completion(_ outcome: Outcome, retryAgeMax: Duration) -> Completion {
+    fileprivate func completion(_ outcome: Outcome, by owner: WorkerEpoch, retryAgeMax: Duration) -> Completion {
         var outcome = outcome
         if let cancelReason, !outcome.isSuccess {
             outcome = .cancelled(JobFailure(.permanent, code: "cancelled", message: cancelReason))
@@ -74,7 +86,8 @@ public struct PulledAttempt: Sendable {
             outcome, attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
             policy: RetryPolicy().applied(to: job, ageMax: retryAgeMax), using: &random)
         return Completion(
-            identity: job.identity, token: ownership.token, attempt: ownership.attempt, settlement: settlement)
+            identity: job.identity, owner: owner, token: ownership.token, attempt: ownership.attempt,
+            settlement: settlement)
     }
 }
 
@@ -207,7 +220,9 @@ extension FleetStore {
         _ outcomes: [PulledOutcome], _ attempts: [JobIdentity: PulledAttempt], _ verb: String, _ owner: WorkerEpoch,
         _ retryAgeMax: Duration, run: ([(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows]
     ) async throws -> [PullReceipt] {
-        let completions = outcomes.map { attempts[$0.claim.identity]?.completion($0.outcome, retryAgeMax: retryAgeMax) }
+        let completions = outcomes.map {
+            attempts[$0.claim.identity]?.completion($0.outcome, by: owner, retryAgeMax: retryAgeMax)
+        }
         let owned = completions.compactMap(\.self)
         let written = completeArguments(
             owned, .textArray(owned.map(\.identity.subsystem)), .textArray(owned.map(\.identity.key)),
@@ -225,10 +240,7 @@ extension FleetStore {
     }
 
     private static func values(_ owner: WorkerEpoch, _ claims: [ClaimID]) -> [PostgresValue] {
-        owner.values + [
-            .textArray(claims.map(\.identity.subsystem)), .textArray(claims.map(\.identity.key)),
-            .int64Array(claims.map(\.token)),
-        ]
+        owner.values + claims.values
     }
 
     private static func attempts(_ rows: PostgresRows) throws -> [JobIdentity: PulledAttempt] {
@@ -248,7 +260,7 @@ extension FleetStore {
     public func timedClaims(term: Int64) async throws -> [TimedClaim] {
         try await pool.execute(SQL.pullClaims, [.int64(term)]).map { row in
             try TimedClaim(
-                id: ClaimID(JobIdentity(subsystem: row.get(0), key: row.get(1)), token: row.get(2)),
+                id: ClaimID(row),
                 owner: WorkerEpoch(worker: row.get(3), epoch: row.get(4)), extensions: row.get(5),
                 limit: .milliseconds(row.get(6, as: Int.self)),
                 deadline: row.get(7, as: Int?.self).map { .milliseconds($0) })
@@ -266,7 +278,7 @@ extension FleetStore {
                 failure.kind == .permanent ? .null : .int64(claim.extensions),
             ]
             // One locked job must not hold up the leader.
-            try await session.script("set local lock_timeout = '100ms'")
+            try await session.script("set local lock_timeout = '1ms'")
             let answers = try await session.pipeline([
                 (SQL.pullLock, values), (SQL.pullExpire, unchanged), (SQL.pullAttempts, values),
             ])

@@ -37,7 +37,10 @@ extension FleetStore {
         if jobs.isEmpty { return }
         let names: [PostgresValue] = [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]
         switch change {
-        case .added: try await pool.execute(SQL.deadLetterNote, names)
+        case .added:
+            try await pool.execute(SQL.deadLetterNote, names)
+            // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
+            try await noteMessages(of: jobs, for: .seconds(600))
         case .dropped: try await pool.execute(SQL.deadLetterDrop, names)
         case .replayed(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
         }

@@ -184,8 +184,12 @@ extension FleetStore {
     }
 
     /// The time until the next scheduled job is due. Nil if there is none.
-    public func nextDue() async throws -> Duration? {
-        try await pool.execute(SQL.nextDue).only().get(0, as: Int64?.self).map { .milliseconds(max($0, 0)) }
+    ///
+    /// - Parameter ignoringLocked: the last read found no job. So those that were due then are locked, and do not count.
+    public func nextDue(ignoringLocked: Bool = false) async throws -> Duration? {
+        try await pool.execute(SQL.nextDue, [.bool(ignoringLocked)]).only().get(0, as: Int64?.self).map {
+            .milliseconds(max($0, 0))
+        }
     }
 
     /// Deletes the scheduled rows of messages that the broker has confirmed.
@@ -278,35 +282,6 @@ extension FleetStore {
     /// is also free if its job was discarded before it ran.
     public func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?] {
         try await compare(documents.map { ScheduleRequest(job: $0.job, payload: $0.payload, delay: .zero) })
-    }
-
-    /// Schedules the jobs of a queue that the broker lost.
-    ///
-    /// - Parameters:
-    ///   - urgent: whether it was the queue of urgent jobs.
-    ///   - age: only jobs that are at least this old.
-    ///   - isCertain: whether the queue was certainly lost. If false, it counts as lost only if jobs had to be scheduled.
-    /// - Returns: how many jobs were scheduled.
-    public func republish(
-        subsystem: String, urgent: Bool, olderThan age: Duration, isCertain: Bool
-    ) async throws -> Int {
-        try await pool.execute(
-            SQL.republish,
-            [
-                .text(subsystem), .bool(urgent), .int64(age.milliseconds), .bool(isCertain),
-                .int64(Self.recheckAfter.milliseconds), .int64(Int64(Self.unsettledMax)),
-            ]
-        ).count
-    }
-
-    /// The most unsettled deliveries that a worker can have from one queue: the largest possible prefetch limit.
-    public static let unsettledMax = 2_000
-
-    /// Schedules the jobs that dead workers had received from a lost queue.
-    ///
-    /// - Returns: how many jobs.
-    public func scheduleLostJobs(term: Int64) async throws -> Int {
-        try await pool.execute(SQL.scheduleLostJobs, [.int64(term), .int64(Int64(Self.unsettledMax))]).count
     }
 
     private func compare(_ requests: [ScheduleRequest]) async throws -> [ScheduleAnswer?] {

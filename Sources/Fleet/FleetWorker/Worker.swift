@@ -39,8 +39,7 @@ public final class Worker: Service {
     let locks: LockClient
     let limits: LimitClient
     let workflows: LedgerWorkflows
-    /// Queues that were deleted, and whose jobs must be published again.
-    let lostQueues = LostQueues()
+    let brokerHints = BrokerHints()
 
     struct State {
         /// Nil until the worker is registered.
@@ -116,11 +115,11 @@ public final class Worker: Service {
                 }
             },
             topology: topology, logger: logger,
-            onEvent: { [lostQueues, consuming] event in
+            onEvent: { [brokerHints, consuming, subsystems] event in
                 consuming.note(event)
                 switch event {
-                case .consumerCancelled(let queue): lostQueues.add(QueueLoss(queue: queue, isCertain: true))
-                case .queueFoundIdle(let queue): lostQueues.add(QueueLoss(queue: queue, isCertain: false))
+                case .consumerCancelled(let queue): brokerHints.doubt([FleetBroker.subsystem(ofQueue: queue)])
+                case .disconnected: brokerHints.doubt(subsystems)
                 default: break
                 }
             })
@@ -158,10 +157,9 @@ public final class Worker: Service {
             do {
                 try await store.awaitReady(
                     configuration.database, limit: configuration.startWait, logger: logger)
-                let missing = try await FleetBroker.awaitReady(
+                try await FleetBroker.awaitReady(
                     configuration.amqp, FleetBroker.topology(subsystems: subsystems), limit: configuration.startWait,
                     logger: logger)
-                for queue in missing { lostQueues.add(QueueLoss(queue: queue, isCertain: false)) }
                 try await limits.prepare()
                 // Read the pauses first, so that no paused job starts.
                 let pauses = try await currentPauses()
@@ -232,7 +230,7 @@ public final class Worker: Service {
             add { try await self.controlMessages.run() }
             add { await self.followControlMessages() }
             add { await self.reportProgress() }
-            add { await self.republishLostJobs() }
+            add { await self.compareWithLedger() }
             add {
                 // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
                 try? await gracefulShutdown()
@@ -298,7 +296,12 @@ public final class Worker: Service {
                             delivery, definitions: definitions, metrics: jobMetrics,
                             payloadBytesMax: configuration.payloadBytesMax))
                 } catch {
-                    refusals.append(RejectedDelivery(delivery, error))
+                    if let marker = QueueMarker(delivery) {
+                        brokerHints.add(marker)
+                        consumer.acknowledge([delivery.tag])
+                    } else {
+                        refusals.append(RejectedDelivery(delivery, error))
+                    }
                 }
             }
             if !refusals.isEmpty { feed(.refused(refusals)) }

@@ -168,7 +168,7 @@ extension Worker {
                 run.arrival.metrics.ended(.fenced)
                 trace(run)?.failed("fenced")
                 logger.warning(
-                    "fenced: the outcome of \(run.identity) attempt \(run.ownership.attempt) was rejected, another claim owns it",
+                    "fenced: the outcome of \(run.identity) attempt \(run.ownership.attempt) was rejected, because its claim has ended",
                     metadata: metadata(run))
                 return CompletionResult(run, .requeue)
             }

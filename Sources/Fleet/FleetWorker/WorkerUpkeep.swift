@@ -63,41 +63,6 @@ extension Worker {
         feed(.paused(pauses))
     }
 
-    /// How long to wait after a queue was lost. By then it has been declared again, and the ledger has recorded everything that
-    /// was published to the old one.
-    static let queueReturn: Duration = .seconds(5)
-
-    /// Publishes the jobs of lost queues again, if the ledger has them. Jobs that only the broker had are lost.
-    func republishLostJobs() async {
-        while !Task.isCancelled {
-            for loss in await lostQueues.next() {
-                do {
-                    try await Task.sleep(until: loss.noticed + Self.queueReturn, clock: .continuous)
-                    let count = try await RetryLoop()(
-                        isHopeless: { DatabaseFault.isData($0) },
-                        {
-                            try await self.store.republish(
-                                subsystem: FleetBroker.subsystem(ofQueue: loss.queue),
-                                urgent: FleetBroker.isUrgent(queue: loss.queue),
-                                // Jobs that were published after it was found empty are still in it.
-                                olderThan: loss.isCertain ? .zero : .now - loss.noticed,
-                                isCertain: loss.isCertain)
-                        })
-                    lostQueues.remove(loss)
-                    guard count > 0 || loss.isCertain else { continue }
-                    let what = loss.isCertain ? "was deleted" : "was found empty and without consumers"
-                    logger.notice("\(loss.queue) \(what): \(count) jobs will be published again from the ledger")
-                } catch  where DatabaseFault.isData(error) {
-                    lostQueues.remove(loss)
-                    logger.error("the jobs of \(loss.queue), which was lost, cannot be published again: \(error)")
-                } catch {
-                    // The task was cancelled; no other error ends the retries.
-                    return
-                }
-            }
-        }
-    }
-
     /// The epoch under which jobs can be claimed now.
     var owner: WorkerEpoch? { state.withLock { $0.core?.lease.owner } }
 
@@ -147,43 +112,5 @@ extension Worker {
             }
             feed(.events(events))
         }
-    }
-}
-
-/// A queue of jobs that may have lost messages.
-struct QueueLoss: Sendable {
-    let queue: String
-    /// Whether the queue was deleted while this worker consumed from it. If false, the worker found it missing or unused
-    /// when it started. Then the queue may have been deleted while no worker ran, or the broker has lost its disk.
-    let isCertain: Bool
-    let noticed = ContinuousClock.now
-}
-
-/// Queue losses that are not handled yet, the last one of each queue. A queue that is found empty after it was deleted is the
-/// same loss.
-final class LostQueues: Sendable {
-    private let losses = Mutex<[String: QueueLoss]>([:])
-    private let wakeUp = AsyncSignal()
-
-    func add(_ loss: QueueLoss) {
-        losses.withLock { losses in
-            if loss.isCertain || losses[loss.queue]?.isCertain != true { losses[loss.queue] = loss }
-        }
-        wakeUp.notify()
-    }
-
-    /// The loss was handled.
-    func remove(_ loss: QueueLoss) {
-        losses.withLock { losses in
-            if losses[loss.queue]?.noticed == loss.noticed { losses[loss.queue] = nil }
-        }
-    }
-
-    /// Waits for a loss, or until the task is cancelled.
-    ///
-    /// - Returns: all losses that are not handled yet, in the order in which they were noticed.
-    func next() async -> [QueueLoss] {
-        await wakeUp.wait(atMost: .seconds(3_600))
-        return losses.withLock { $0.values.sorted { $0.noticed < $1.noticed } }
     }
 }

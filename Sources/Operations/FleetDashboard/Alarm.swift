@@ -95,6 +95,19 @@ struct AlarmRules {
                     .warning, "The database has \(overview.sessions) of \(overview.sessionsMax) connections in use.",
                     "raise max_connections, or lower database.pool_size"))
         }
+        if let change = snapshot.ledger.content?.overview.timelineChange {
+            alarms.append(
+                Alarm(
+                    .warning, change.text,
+                    "jobs from that time can run again, or be missing; enqueue the missing ones again"))
+        }
+        if let lost = snapshot.ledger.content?.overview.lostMessages, lost > 0 {
+            alarms.append(
+                Alarm(
+                    .warning,
+                    "The leader found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
+                    "if the broker has lost a queue, enqueue the jobs again that were only there"))
+        }
         return alarms
     }
 

@@ -82,7 +82,14 @@ package struct JobExplainer: Sendable {
                 "standby",
                 "Its state is \(job.state.rawValue) on a read-only standby, which cannot tell why. Connect to the primary."
             )
-        case .running: return running(record, job)
+        case .running:
+            if let owner = job.owner, owner.isOwner { return running(job, on: owner) }
+            let next = job.isRepeatable ? "runs again" : "becomes indeterminate"
+            return (
+                "worker-lost",
+                "Attempt \(job.attempt)\(by(job)) was lost with its worker. The job \(next) when another worker takes it. "
+                    + (try await waiting(record, job)).sentence
+            )
         case .scheduled where job.waitsForJobs: return try await upstream(of: record.identity)
         case .scheduled, .retrying, .queued: return try await waiting(record, job)
         }
@@ -90,14 +97,7 @@ package struct JobExplainer: Sendable {
 
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
-    private func running(_ record: JobRecord, _ job: JobDiagnostics) -> (cause: String, sentence: String) {
-        guard let owner = job.owner, owner.isOwner else {
-            let held = job.scheduledReason == "held" ? " when it is resumed" : ""
-            return (
-                "worker-lost",
-                "Its worker \(job.owner?.name ?? "") died during attempt \(job.attempt). Another worker will run it again\(held)."
-            )
-        }
+    private func running(_ job: JobDiagnostics, on owner: JobDiagnostics.Owner) -> (cause: String, sentence: String) {
         if let request = job.cancelRequest {
             return (
                 "cancelling", "It is running on \(owner.name) and was cancelled at \(request.at): \(request.reason)."
@@ -163,9 +163,23 @@ package struct JobExplainer: Sendable {
         if job.scheduledReason != nil, !leads { return ("no-leader", "It is due.\(orphan)") }
         let queue = try await queue(record.identity.subsystem, isUrgent: job.isUrgent)
         if job.scheduledReason != nil, queue.cause == "queued" {
-            return ("due", "It is due; the dispatcher will publish it within seconds.")
+            return (
+                "due",
+                job.state == .running
+                    ? "The leader will publish it."
+                    : "It is due. The leader publishes it now, unless an open transaction has locked it."
+            )
         }
-        return queue
+        guard job.scheduledReason == nil else { return (queue.cause, "It is due. \(queue.sentence)") }
+        if job.isMessageLost {
+            return ("message-lost", "Its message is lost.\(leads ? " The leader will publish it again." : orphan)")
+        }
+        let seen = job.messageSeenAt.map { "Its message was last seen at \($0)." } ?? "It waits for its message."
+        let check =
+            leads
+            ? "If the message is lost, the leader will find that out."
+            : "There is no leader to check that it is not lost."
+        return (queue.cause, "\(seen) \(queue.sentence) \(check)")
     }
 
     /// What a job waits for that names other jobs in `after`.
@@ -291,18 +305,18 @@ package struct JobExplainer: Sendable {
         isUrgent ? FleetBroker.urgentQueue(subsystem) : FleetBroker.jobsQueue(subsystem)
     }
 
-    /// What a job in this queue waits for.
+    /// The state of a queue. A queue cannot be searched, so this does not say that a job is in it.
     package func queue(_ subsystem: String, isUrgent: Bool) async throws -> (cause: String, sentence: String) {
         let name = Self.queueName(subsystem, isUrgent)
         let isPulled = try await store.pullSubsystems().contains { $0.name == subsystem }
         guard let status = try await queueStatus(name) else {
-            return ("broker-silent", "it waits for delivery from \(name), but the broker has not answered.")
+            return ("broker-silent", "The broker has not answered about \(name).")
         }
         guard let messages = status.ready, let consumers = status.consumers else {
             if isPulled {
-                return ("no-queue", "there is no queue \(name): start gaia web, or run gaia topology apply.")
+                return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply.")
             }
-            return ("no-queue", "there is no queue \(name), because no worker has served \(subsystem) yet: start one.")
+            return ("no-queue", "There is no queue \(name): start a worker for \(subsystem).")
         }
         let pauses = try await store.pauses()
         if let pause = pauses.first(where: { $0.scope == Pauses.fleet || $0.scope == subsystem }) {
@@ -311,30 +325,18 @@ package struct JobExplainer: Sendable {
                 "\(Pauses.text(pause.scope)) has been paused since \(pause.since); \(name) has \(messages) messages."
             )
         }
-        if isPulled {
-            return consumers == 0
-                ? ("no-consumer", "it is in \(name), but nothing offers its jobs to pull workers: start gaia web.")
-                : (
-                    "queued",
-                    "it is in \(name) behind at most \(messages) messages; gaia web will offer it to pull workers."
-                )
+        let content = messages == 0 ? "is empty" : "has \(messages) message\(messages == 1 ? "" : "s")"
+        guard consumers > 0 else {
+            let remedy =
+                isPulled
+                ? "nothing offers its jobs to pull workers: start gaia web"
+                : "no worker consumes from it: start gaia worker"
+            return ("no-consumer", "\(name) \(content), and \(remedy).")
         }
-        if consumers == 0 {
-            return (
-                "no-consumer",
-                "it is in \(name) with \(messages) messages, but no worker consumes from it: start gaia worker."
-            )
-        }
-        if messages == 0 {
-            return (
-                "queued",
-                "\(name) is empty, so one of its \(consumers) workers has the job and runs it when a slot is free."
-            )
-        }
-        return (
-            "queued",
-            "it is in \(name) behind at most \(messages) messages, or waits for a free slot in a worker."
-        )
+        let held =
+            isPulled
+            ? "gaia web takes jobs from there for pull workers" : "Workers also hold messages until a slot is free"
+        return ("queued", "\(name) \(content). \(held).")
     }
 }
 

@@ -134,7 +134,9 @@ private struct JobFinder {
                 explanations.append(
                     JobExplanation(
                         job: "\(subsystem)/?", cause: cause,
-                        sentence: "No worker has claimed '\(key)' yet. If it was published: \(sentence)", timeline: []))
+                        sentence:
+                            "No worker has claimed '\(key)' yet. If it was published, it can be in a queue. \(sentence)",
+                        timeline: []))
             }
         }
         return explanations

@@ -7,8 +7,8 @@ import FleetStore
 /// `gaia job`
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "job", abstract: "Show, explain, cancel or resolve a single job.",
-        subcommands: [Show.self, Explain.self, Tree.self, Cancel.self, Resolve.self])
+        commandName: "job", abstract: "Show, explain, cancel, resolve or republish jobs.",
+        subcommands: [Show.self, Explain.self, Tree.self, Cancel.self, Resolve.self, Republish.self])
 
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -57,7 +57,7 @@ extension JobCommand {
     /// The only job with this key; nil if there is none.
     ///
     /// - Throws: ``ProcessFailure`` if several subsystems use the key.
-    fileprivate static func identity(
+    static func identity(
         _ key: String, _ subsystem: String?, _ store: FleetStore
     ) async throws -> JobIdentity? {
         let found = try await find(key, subsystem, store)

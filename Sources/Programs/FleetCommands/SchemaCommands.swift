@@ -26,6 +26,8 @@ struct MigrateCommand: AsyncParsableCommand {
                 let steps = try await store.migrate()
                 // Register the types, so that a misspelt one is rejected even before the first worker starts.
                 if !steps.isEmpty { try await store.remember(definitions) }
+                // A new ledger records where it is, so that restoring even its first backup is noticed.
+                if steps.first == Migration.all.first { try await store.checkTimeline() }
                 return steps
             }
             for step in steps { Terminal.print("applied \(step.version) \(step.name)") }

@@ -178,28 +178,6 @@ import Testing
         }
     }
 
-    @Test func `a queue without messages and consumers is reported after each connect`() async throws {
-        try await SharedBroker.withVirtualHost { configuration in
-            let topology = AMQPTopology(queues: ["new", "full", "shared"].map { AMQPQueue(name: $0) })
-            try await AMQPSession.withConnection(configuration) { try await $0.declare(topology) }
-            try await withPublisher(configuration) { publisher in
-                #expect(await publisher.publish([message("full", "1")]) == [.confirmed])
-            }
-            let isUp: @Sendable (AMQPLinkEvent) -> Bool = { if case .connected = $0 { true } else { false } }
-            let (first, second) = (EventLog(), EventLog())
-            let shared = [AMQPSubscription(queue: "shared", prefetch: 10)]
-            try await withConsumer(configuration, shared, events: first) { (_: AMQPConsumer) async throws -> Void in
-                #expect(try await first.has(isUp))
-                let all = ["new", "full", "shared"].map { AMQPSubscription(queue: $0, prefetch: 10) }
-                try await withConsumer(configuration, all, events: second) { (_: AMQPConsumer) async throws -> Void in
-                    #expect(try await second.has(isUp))
-                }
-            }
-            #expect(first.foundIdle == ["shared"])
-            #expect(second.foundIdle == ["new"])
-        }
-    }
-
     @Test func `a queue that is deleted while in use is declared and consumed again`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             let topology = AMQPTopology(queues: [AMQPQueue(name: "q"), AMQPQueue(name: "other")])

@@ -47,7 +47,7 @@ struct RealLedger: Sendable {
             delete from gaia.job; delete from gaia.worker; delete from gaia.scheduled_job; delete from gaia.waiter;
             delete from gaia.cancellation; delete from gaia.leader; delete from gaia.lock; delete from gaia.lock_waiter;
             delete from gaia.discarded_job;
-            alter table gaia.worker alter column id restart;
+            alter sequence gaia.worker_id restart;
             alter sequence gaia.lock_number restart;
             """)
     }
@@ -92,10 +92,16 @@ struct RealLedger: Sendable {
             return try await store.classify(questions.map(Self.request), by: owner).map(\.words).joined(separator: ", ")
         case .runAlone(let key, let token): return "\(try await store.runAlone(Self.identity(key), token: token))"
         case .complete(let completions):
-            let completions = completions.map {
-                Completion(identity: Self.identity($0.key), token: $0.token, attempt: 1, settlement: $0.settlement)
+            var written: [Completion] = []
+            for completion in completions {
+                let job = Self.identity(completion.key)
+                // The model's tokens never repeat, so a token names its owner.
+                written.append(
+                    Completion(
+                        identity: job, owner: try await store.lastOwner(of: job), token: completion.token, attempt: 1,
+                        settlement: completion.settlement))
             }
-            return try await store.complete(completions, worker: "w").map(\.words).joined(separator: ", ")
+            return try await store.complete(written, worker: "w").map(\.words).joined(separator: ", ")
         case .answered(let key, let replyTo):
             try await store.answered([
                 Waiter(identity: Self.identity(key), replyTo: "\(replyTo)", correlationID: Self.name(key))

@@ -277,7 +277,7 @@ struct ClaimTests {
                 let completions = try zip(keys, answers).map { key, answer in
                     let owned = try #require(answer.ownership)
                     return Completion(
-                        identity: Ledger.identity(key), token: owned.token, attempt: owned.attempt,
+                        identity: Ledger.identity(key), owner: worker, token: owned.token, attempt: owned.attempt,
                         settlement: .succeed(output: "{}"))
                 }
                 _ = try await ledger.store.complete(completions, worker: "w")

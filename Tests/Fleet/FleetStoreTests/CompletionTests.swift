@@ -25,7 +25,8 @@ struct CompletionTests {
             }
             #expect(try await ledger.scheduledJob("k") == nil)
             let stranger = Completion(
-                identity: Ledger.identity("none"), token: 1, attempt: 1, settlement: .succeed(output: "1"))
+                identity: Ledger.identity("none"), owner: WorkerEpoch(worker: 1, epoch: 1), token: 1, attempt: 1,
+                settlement: .succeed(output: "1"))
             #expect(try await ledger.store.complete([stranger], worker: "w") == [.fenced])
         }
     }
@@ -58,7 +59,8 @@ struct CompletionTests {
                 let owned = try await ledger.own("k\(number)", by: worker)
                 completions.append(
                     Completion(
-                        identity: Ledger.identity("k\(number)"), token: owned.token + (number % 3 == 0 ? 5 : 0),
+                        identity: Ledger.identity("k\(number)"), owner: worker,
+                        token: owned.token + (number % 3 == 0 ? 5 : 0),
                         attempt: 1,
                         settlement: .succeed(output: "\(number)")))
             }
@@ -203,7 +205,7 @@ struct CompletionTests {
                     group.addTask {
                         let completions = end.map {
                             Completion(
-                                identity: Ledger.identity($0), token: tokens[$0] ?? -1, attempt: 1,
+                                identity: Ledger.identity($0), owner: owner, token: tokens[$0] ?? -1, attempt: 1,
                                 settlement: .succeed(output: "1"))
                         }
                         var side = Side()

@@ -407,7 +407,8 @@ struct DependencyTests {
                 _ = try await ledger.store.complete(
                     (1...count).map {
                         Completion(
-                            identity: Ledger.identity("k\($0)"), token: 1, attempt: 1, settlement: .succeed(output: "1")
+                            identity: Ledger.identity("k\($0)"), owner: owner, token: 1, attempt: 1,
+                            settlement: .succeed(output: "1")
                         )
                     }, worker: "w")
                 #expect(try await reads(of: "dependency") == before)

@@ -211,60 +211,6 @@ struct LeaseTests {
         }
     }
 
-    @Test(
-        "After the loss of an idle queue, the recent jobs of dead workers are scheduled, but not those of drained workers"
-    )
-    func foundIdle() async throws {
-        try await Ledger.with { ledger in
-            let term = try await ledger.store.beginTerm(name: "d")
-            func look() async throws -> Int {
-                try await ledger.store.republish(
-                    subsystem: Ledger.subsystem, urgent: false, olderThan: .zero, isCertain: false)
-            }
-            let (drained, killed) = (try await ledger.worker("drained"), try await ledger.worker("killed"))
-            for (key, owner) in [("told", drained), ("perhaps", killed)] {
-                _ = try await ledger.complete(key, ledger.own(key, by: owner), .succeed(output: "1"))
-            }
-            #expect(try await look() == 0, "both live")
-            try await ledger.store.release(drained)
-            #expect(try await look() == 0, "it had published all results before it ended")
-            // This process lost its lease for a while and continues in another epoch.
-            let paused = try await ledger.worker("paused")
-            _ = try await ledger.complete(
-                "of-an-old-epoch", ledger.own("of-an-old-epoch", by: paused), .succeed(output: "1"))
-            #expect(try await ledger.store.endEpoch(of: paused, term: term))
-            _ = try await ledger.store.beginEpoch(worker: paused.worker, lease: .seconds(3_600))
-            #expect(try await look() == 0, "it publishes what it had completed")
-            #expect(try await ledger.store.endEpoch(of: killed, term: term))
-            #expect(try await look() == 1)
-            #expect(try await ledger.store.due(atMost: 10).map(\.job.key) == ["perhaps"])
-        }
-    }
-
-    @Test("If a queue was lost while a worker lived, the jobs it completed before it died are scheduled once")
-    func lostHand() async throws {
-        try await Ledger.with { ledger in
-            let term = try await ledger.store.beginTerm(name: "d")
-            let old = try await ledger.worker("old")
-            let stranger = try await ledger.worker("of another queue")
-            let noted = try await ledger.store.republish(
-                subsystem: Ledger.subsystem, urgent: false, olderThan: .zero, isCertain: true)
-            #expect(noted == 0)
-            // It started after the queue was declared again.
-            let new = try await ledger.worker("new")
-            for (key, owner) in [("of-old", old), ("of-new", new), ("open", old)] {
-                let ownership = try await ledger.own(key, by: owner)
-                if key != "open" { _ = try await ledger.complete(key, ownership, .succeed(output: "1")) }
-            }
-            for owner in [old, stranger, new] { #expect(try await ledger.store.endEpoch(of: owner, term: term)) }
-
-            #expect(try await ledger.store.scheduleLostJobs(term: term - 1) == 0, "that leader's term is over")
-            #expect(try await ledger.store.scheduleLostJobs(term: term) == 2)
-            #expect(try await ledger.store.scheduleLostJobs(term: term) == 0)
-            #expect(Set(try await ledger.store.due(atMost: 10).map(\.job.key)) == ["of-old", "open"])
-        }
-    }
-
     @Test("The epoch of a live worker ends only if it has not renewed its lease")
     func endLivingEpoch() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

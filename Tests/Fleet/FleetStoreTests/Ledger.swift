@@ -71,9 +71,11 @@ extension Ledger {
         return try #require(answer.ownership, "\(key) is \(answer)", sourceLocation: sourceLocation)
     }
 
+    /// Completes a job in the name of the epoch that claimed it last.
     func complete(_ key: String, _ ownership: Ownership, _ settlement: Settlement) async throws -> CompletionAnswer {
         let completion = Completion(
-            identity: Self.identity(key), token: ownership.token, attempt: ownership.attempt, settlement: settlement)
+            identity: Self.identity(key), owner: try await store.lastOwner(of: Self.identity(key)),
+            token: ownership.token, attempt: ownership.attempt, settlement: settlement)
         return try #require(try await store.complete([completion], worker: "w").first)
     }
 

@@ -54,15 +54,8 @@ struct LockOrderTests {
                 "update gaia.job set state = 'discarded', finished_at = now(), not_before = null where key = 'a'")
             try await ledger.pool.withConnection { service in
                 try await service.script("begin;" + enqueue("a"))
-                async let staged = ledger.store.staged(due, term: term)
-                let blocked = PostgresStatement(
-                    name: "blocked",
-                    sql:
-                        "select exists (select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid)))"
-                )
-                try await eventually("the leader to wait") { try await service.execute(blocked).single().get(0) }
+                #expect(try await ledger.store.staged(due, term: term) == 1)
                 try await service.script("select from gaia.job where key = 'b' for update nowait; commit")
-                _ = try await staged
             }
         }
     }
@@ -85,7 +78,7 @@ struct LockOrderTests {
                     .discard(JobFailure(.permanent, code: "t", message: "")),
                     .markIndeterminate(JobFailure(.unsafe, code: "t", message: "")),
                 ])
-                return Completion(identity: identity, token: token, attempt: 1, settlement: settlement)
+                return Completion(identity: identity, owner: owner, token: token, attempt: 1, settlement: settlement)
             }
             let waiters = try await store.complete(completions, worker: "w").flatMap { answer -> [Waiter] in
                 if case .settled(_, _, let waiters) = answer { waiters } else { [] }
@@ -121,8 +114,10 @@ struct LockOrderTests {
                     })
             case 1: _ = try await store.releaseHeld(term: term, atMost: 100)
             case 2:
-                _ = try await store.republish(
-                    subsystem: Ledger.subsystem, urgent: false, olderThan: .zero, isCertain: false)
+                var findings: [JobQueue: QueueFindings] = [:]
+                _ = try await store.compare(pages: 0..<10_000, wait: .zero, into: &findings)
+                _ = try await store.republish(Ledger.identity(names[0]))
+                try await store.noteMessages(of: names.map(Ledger.identity), for: .seconds(1))
             case 3: _ = try await store.replay(names.map { (Ledger.identity($0), nil) })
             case 4: _ = try await store.dropDiscarded(.job(key: names[0], subsystem: nil))
             case 5:
@@ -145,7 +140,7 @@ struct LockOrderTests {
             case 8: _ = try await store.retainRest(Retention(succeededHours: 0, discardedHours: 0), term: term)
             default:
                 _ = try await store.releaseOrphans(term: term)
-                _ = try await store.scheduleLostJobs(term: term)
+                _ = try await store.resendResults(term: term)
             }
         }
     }

@@ -182,16 +182,4 @@ struct PullClaimTests {
             #expect(try await pull.keys(other) == ["locked-1", "locked-2"])
         }
     }
-
-    @Test("After the loss of a queue, results are published again; jobs that wait or run need no message")
-    func lostQueue() async throws {
-        try await PullLedger.with { pull in
-            let me = try await pull.session("me")
-            for key in ["done", "running", "waiting"] { try await pull.offer(key) }
-            try await pull.settle(pull.claim(me, atMost: 2).head(), by: me)
-            try await pull.ledger.pool.script("delete from gaia.scheduled_job")
-            _ = try await pull.store.republish(subsystem: "session", urgent: false, olderThan: .zero, isCertain: true)
-            #expect(try await pull.store.due(atMost: 9).map(\.job.key) == ["done"])
-        }
-    }
 }

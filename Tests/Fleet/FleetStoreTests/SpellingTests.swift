@@ -26,7 +26,7 @@ struct SpellingTests {
                 ).word == "parked")
             let completions = zip(keys, owned).map { key, owned in
                 Completion(
-                    identity: Ledger.identity(key), token: owned.token, attempt: 1,
+                    identity: Ledger.identity(key), owner: worker, token: owned.token, attempt: 1,
                     settlement: .succeed(output: "\(key.utf8.count)"))
             }
             let waiters = try await ledger.store.complete(completions, worker: "w").map { answer in

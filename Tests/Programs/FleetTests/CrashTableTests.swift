@@ -171,11 +171,9 @@ struct CrashTableTests {
                     }
                     let second = try await programs.serve("worker", "second")
                     try await deleteQueue(fleet, consumers: 2)
-                    // Neither will check again.
                     for worker in [first, second] {
                         #expect(
-                            try await worker.awaitOutput(
-                                containing: "gaia.jobs.api was deleted", within: testTimeout))
+                            try await worker.awaitOutput(containing: "cancelled a subscription", within: testTimeout))
                     }
                     #expect(try await fleet.job("told-by-none") == nil)
                     answered.open()

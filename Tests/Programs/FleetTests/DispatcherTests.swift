@@ -323,23 +323,6 @@ struct DispatcherTests {
         }
     }
 
-    @Test("If a deleted queue is back before any process has missed it, an unroutable job shows the loss")
-    func deletedAndDeclared() async throws {
-        try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
-            let dispatcher = try await fleet.addDispatcher()
-            try await enqueue(1, in: fleet)
-            try await eventually("the job to be published") { try await fleet.job("k-1")?.state == "queued" }
-            try await dispatcher.stop()
-            try await fleet.place.withBroker { try await $0.deleteQueue("gaia.jobs.test") }
-            try await fleet.enqueue(Work("new"), key: "new")
-            try await fleet.place.withBroker { try await $0.declare(FleetBroker.topology(subsystems: ["test"])) }
-            try await fleet.addDispatcher()
-            try await eventually("both jobs to be in the queue") {
-                try await fleet.place.ready(in: "gaia.jobs.test") == 2
-            }
-        }
-    }
-
     @Test("If a queue is deleted, jobs in the ledger are not lost")
     func deletedQueue() async throws {
         let recorder = Recorder()

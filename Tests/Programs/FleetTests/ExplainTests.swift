@@ -185,7 +185,7 @@ struct ExplainTests {
                         try await $0.script("update gaia.worker set epoch = epoch + 1, state = 'gone'")
                     }
                     let lost = try await explain(fleet, "api/k", cause: "worker-lost")
-                    #expect(lost.sentence.contains("victim died during attempt 1"), "\(lost)")
+                    #expect(lost.sentence.contains("Attempt 1 on victim was lost"), "\(lost)")
                 }
             }
         }
@@ -201,7 +201,7 @@ struct ExplainTests {
             try await fleet.enqueue(Work("a"), key: "k")
             let waiting = try await explain(fleet, "test/k")
             #expect(
-                waiting.cause == "no-consumer" && waiting.sentence.contains("gaia.jobs.test with 1 messages"),
+                waiting.cause == "no-consumer" && waiting.sentence.contains("gaia.jobs.test has 1 message,"),
                 "\(waiting)")
 
             try await fleet.addWorker([Work.definition(recorder)])

@@ -17,6 +17,11 @@ create table gaia.worker (
     lease_until timestamptz not null,
     started_at timestamptz not null default now(),
     renewed_at timestamptz not null default now(),
-    gone_at timestamptz
+    gone_at timestamptz,
+    -- It has reported the messages that it held after this time: see gaia.queue.
+    reported_at timestamptz,
+    -- The broker may have lost messages that the worker had received. If it dies before this time, its last results are published
+    -- again. '-infinity' when that is done.
+    doubted_until timestamptz
 );
 create index worker_present on gaia.worker (id) where state <> 'gone';

@@ -13,7 +13,8 @@ create table gaia.job (
     attempt integer not null default 0,
     -- 0 until the first claim if the producer left it to the type.
     attempts_max integer not null,
-    -- The fencing token. It rises with each claim and is computed from the row, never from what a worker sends.
+    -- The fencing token. It rises with each claim and is computed from the row, never from what a worker sends. After a
+    -- failover or a restore it jumps: see gaia.token_floor.
     token bigint not null default 0,
     worker bigint,
     epoch integer,
@@ -48,6 +49,9 @@ create table gaia.job (
     -- When an operator ran the job again. Its age counts from then.
     replayed_at timestamptz,
     finished_at timestamptz,
+    -- When its message was last known to exist: the leader published it, or a worker reported it. Null after a claim, until the
+    -- leader sees that the job needs a message again. See gaia.queue.
+    message_seen_at timestamptz,
 
     output text,
     -- The failed attempts: kind, code, message, attempt, worker, time.

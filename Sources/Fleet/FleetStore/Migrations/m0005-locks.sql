@@ -2,7 +2,7 @@
 --
 -- Each request for a lock draws a number from one sequence. A lock is granted in the order of these numbers, and the number is
 -- the fencing token. So the tokens of a name always rise, also after a release, a crash, or an operator's intervention, and no
--- row is needed for a name that nobody holds.
+-- row is needed for a name that nobody holds. gaia.next_number keeps them rising after a failover or a restore.
 --
 -- The order holds because every change to a name is made under an advisory lock for that name (gaia.lock_name), held to the end
 -- of the transaction. So a number is drawn only after all earlier changes are committed and visible.
@@ -169,14 +169,14 @@ begin
                 return;
             end if;
             answer := 'waiting';
-            number := nextval('gaia.lock_number');
+            number := gaia.next_number('gaia.lock_number');
             insert into gaia.lock_waiter (name, number, holder, worker, epoch, request, lease, until)
             values (of_name, number, of_holder, of_worker, of_epoch, of_request, of_lease, statement_timestamp() + wait);
             return;
         end if;
     end if;
     answer := 'held';
-    number := nextval('gaia.lock_number');
+    number := gaia.next_number('gaia.lock_number');
     insert into gaia.lock (name, token, holder, worker, epoch, request, expires_at)
     values (of_name, number, of_holder, of_worker, of_epoch, of_request, statement_timestamp() + of_lease);
 end

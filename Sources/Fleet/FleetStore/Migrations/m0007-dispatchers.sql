@@ -1,4 +1,4 @@
--- Tables of the leading dispatcher: its term, schedules, pauses, and queues that were lost.
+-- Tables of the leading dispatcher: its term, schedules, pauses, and what it knows about the broker's queues.
 
 -- One row. The term rises with each new leader, and each write of a leader names its term.
 create table gaia.leader (
@@ -308,41 +308,21 @@ create table gaia.pause (
     since timestamptz not null default now()
 );
 
--- Job queues that the broker lost, and when that last happened. If a worker that still has messages from such a queue dies, the
--- broker cannot deliver them again. Some of these jobs were not yet in the database when the loss was handled.
-create table gaia.lost_queue (
+-- How far each job queue was compared with the ledger. See `QueueComparison`.
+create table gaia.queue (
     subsystem text not null,
     urgent boolean not null,
-    at timestamptz not null default now(),
+    -- Markers must have it, so that a producer cannot forge one.
+    secret text not null default gen_random_uuid(),
+    -- When the last marker was published.
+    marked_at timestamptz,
+    -- All messages from before `passed_until` had left the queue at `passed_at`. Workers may still hold some.
+    passed_until timestamptz,
+    passed_at timestamptz,
+    -- The workers have reported those. A job whose message was last seen before this time has lost it.
+    checked_until timestamptz,
+    -- When such jobs were last found, and how many in a row.
+    lost_at timestamptz,
+    lost_jobs bigint not null default 0,
     primary key (subsystem, urgent)
 );
-
--- Epochs that ended while the worker may have had messages from such a queue: the worker started before the queue was lost, less
--- than a day ago.
-create table gaia.lost_queue_epoch (
-    worker bigint not null,
-    epoch integer not null,
-    subsystem text not null,
-    urgent boolean not null,
-    -- The worker did not end the epoch itself, so it may have completed jobs without publishing their results.
-    silent boolean not null,
-    at timestamptz not null default now(),
-    primary key (worker, epoch, subsystem, urgent)
-);
-
--- Adds a row in the transaction that ends the epoch. The leader looks for the jobs afterwards, because that reads all jobs of the
--- subsystem.
-create function gaia.note_lost_queue_epoch() returns trigger
-language plpgsql as $$
-begin
-    insert into gaia.lost_queue_epoch (worker, epoch, subsystem, urgent, silent)
-    select old.id, old.epoch, l.subsystem, l.urgent, new.state = 'gone' and new.lease_until = old.lease_until
-    from gaia.lost_queue l
-    where l.at > now() - interval '1 day' and old.started_at < l.at
-    on conflict do nothing;
-    return null;
-end
-$$;
-create trigger worker_lost_queues after update of epoch on gaia.worker
-for each row when (old.epoch <> new.epoch) execute function gaia.note_lost_queue_epoch();
-revoke execute on function gaia.note_lost_queue_epoch from public;

@@ -222,6 +222,7 @@ declare
     -- No further job is added to a response of this size, or after this time. Other requests wait for the connection.
     bytes_left integer := 4 << 20;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
+    lowest_token constant bigint := gaia.token_floor();
     me gaia.free_pull_worker;
     chosen gaia.offer;
     stored gaia.job;
@@ -268,8 +269,8 @@ begin
             continue;
         end if;
         update gaia.job
-        set state = 'running', attempt = attempt + 1, token = token + 1, worker = the_worker, epoch = the_epoch,
-            claimed_at = now(), alone = chosen.alone
+        set state = 'running', attempt = attempt + 1, token = greatest(token + 1, lowest_token), worker = the_worker,
+            epoch = the_epoch, claimed_at = now(), alone = chosen.alone
         where subsystem = chosen.subsystem and key = chosen.key
         returning * into stored;
         -- Left over if a Swift worker took the job from a dead pull worker, between two switches.

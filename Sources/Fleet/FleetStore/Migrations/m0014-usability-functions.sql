@@ -225,7 +225,10 @@ begin
         perform gaia.enqueue_known(
             'usability.review.v1', jsonb_build_object('at', now()), upkeep.review_key, backoff => 'fixed 10s');
     end if;
-    perform usability.follow_up();
+    -- An application can keep usability.lock_alerts in an open transaction. Then this is left to the next tick.
+    if pg_try_advisory_xact_lock(x'47414955'::int, 2) then
+        perform usability.follow_up();
+    end if;
     return greatest(0, ceil(1000 * extract(epoch from now() + period - clock_timestamp())));
 end
 $$;

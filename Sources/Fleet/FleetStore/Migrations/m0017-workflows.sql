@@ -236,6 +236,16 @@ begin
     return 'enqueued';
 end $$;
 
+-- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
+create function gaia.cancel_at_once(the_subsystem text, the_key text, the_reason text) returns boolean
+language plpgsql set lock_timeout = '1ms' as $$
+begin
+    perform gaia.cancel(the_subsystem, the_key, the_reason);
+    return true;
+exception when lock_not_available then
+    return false;
+end $$;
+
 -- Applies the leader's verdicts on dependencies of one job (see dependency-review.sql), and then releases, blocks or cancels the
 -- job. Returns false if the job's row is locked: then it is left to the next review.
 create function gaia.settle_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[], verdicts text[])
@@ -262,10 +272,9 @@ begin
     order by u.verdict = 'blocked'
     limit 1;
     if is_waiting and cause.verdict <> 'blocked' then
-        perform gaia.cancel(the_subsystem, the_key, format('it waited for %s, which %s', cause.upstream, case cause.verdict
+        return gaia.cancel_at_once(the_subsystem, the_key, format('it waited for %s, which %s', cause.upstream, case cause.verdict
             when 'cancelled' then 'was cancelled' when 'dropped' then 'failed and was dropped'
             else 'did not arrive within a week' end));
-        return true;
     end if;
 
     was_blocked := exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked');
@@ -308,7 +317,8 @@ begin
     if not found then
         return;
     elsif gaia.waits_for(array[its_subsystem], array[its_key], the_subsystem, the_key) then
-        perform gaia.cancel(the_subsystem, the_key, format('it waited for %s/%s, which waits for it: a cycle', its_subsystem, its_key));
+        perform gaia.cancel_at_once(
+            the_subsystem, the_key, format('it waited for %s/%s, which waits for it: a cycle', its_subsystem, its_key));
     else
         update gaia.dependency set acyclic = true
         where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
@@ -345,4 +355,4 @@ begin
 end $$;
 
 revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out, gaia.settle_dependencies,
-    gaia.break_cycle from public;
+    gaia.cancel_at_once, gaia.break_cycle from public;

@@ -19,7 +19,7 @@ with arrived as (
         correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, finished_at,
         errors)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
-        case when a.is_cancelled then 0 else 1 end, a.attempts_max, 1, $1, $2, a.payload,
+        case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
         a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent,
         case when a.is_cancelled then now() end,
@@ -33,12 +33,13 @@ with arrived as (
         -- Two cases cost no attempt: this epoch claimed the job, but the answer was lost, so it did not run; or the job's worker
         -- was lost. Lost workers are counted separately.
         attempt = j.attempt + case when j.state = 'running' or excluded.state = 'cancelled' then 0 else 1 end,
-        token = j.token + 1,
+        token = greatest(j.token + 1, excluded.token),
         worker = $1,
         epoch = $2,
         claimed_at = now(),
         due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end),
         not_before = null,
+        message_seen_at = null,
         repeatable = excluded.repeatable,
         alone = false,
         crashes = case when j.state = 'running' and not (j.worker = $1 and j.epoch = $2) then gaia.crashes_of(j) else j.crashes end,

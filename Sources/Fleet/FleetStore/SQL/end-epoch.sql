@@ -9,5 +9,5 @@ where w.id = $1 and w.epoch = $2 and w.state <> 'gone'
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id))
+          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id % 4294967296))
 returning w.id

@@ -4,7 +4,8 @@ select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as
     (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
     j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
     j.deadline_at, j.deadline_at <= now() as is_late,
-    j.crashes, j.urgent, j.type,
+    j.crashes, j.urgent, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
+    j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
     w.name as worker, w.state as worker_state,
     (select q.question from gaia.pull_worker q where q.worker = w.id and q.answer is null) as question,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
@@ -12,7 +13,7 @@ select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id) as is_connected,
+          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id % 4294967296) as is_connected,
     g.reason as scheduled_reason, g.due_at as scheduled_at, g.due_at <= now() as is_due,
     c.reason as cancel_reason, c.requested_at as cancel_requested_at,
     p.scope as pause, p.reason as pause_reason, p.since as paused_at,

@@ -20,5 +20,13 @@ select
     current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
     -- The setting of a role, such as that of the monitor, says nothing about the fleet's sessions.
     (select setting = 'on' and source in ('database', 'configuration file', 'command line')
-        from pg_settings where name = 'default_transaction_read_only') as is_read_only
-from (select) one left join gaia.leader l on true
+        from pg_settings where name = 'default_transaction_read_only') as is_read_only,
+    t.cause, t.lost_since, t.noticed_at
+from (select) one
+left join gaia.leader l on true
+left join (
+    -- A later crash must not hide a failover or a restore.
+    select * from gaia.timeline where lost_since is not null and noticed_at > now() - interval '1 day'
+    order by cause = 'crash', lost_since
+    limit 1
+) t on true

@@ -24,4 +24,6 @@ select
     coalesce((select extract(epoch from now() - min(xact_start)) from pg_stat_activity
         where datname = current_database() and pid <> pg_backend_pid()), 0)::float8 as transaction_seconds,
     age((select datfrozenxid from pg_database where datname = current_database()))::int8 as transaction_ids,
+    (select count(*) from gaia.timeline where cause in ('failover', 'restore') and noticed_at > now() - interval '1 day')::int8
+        as timeline_changes,
     pg_total_relation_size('gaia.job')::int8 as ledger_bytes

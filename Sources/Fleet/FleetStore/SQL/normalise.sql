@@ -1,5 +1,5 @@
 -- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A
--- job that has ended meanwhile, for example because it was cancelled, keeps its state.
+-- job that has ended meanwhile, for example because it was cancelled, keeps its state. Locked jobs are left to the next round.
 -- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
 update gaia.job j
 set payload = coalesce(s.payload, j.payload),
@@ -14,7 +14,7 @@ set payload = coalesce(s.payload, j.payload),
 from (
     select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[])
         as u (subsystem, key, payload, code, flaw)
-    order by subsystem, key
+    cross join lateral (select from gaia.job where subsystem = u.subsystem and key = u.key for no key update skip locked) locked
 ) s
 where j.subsystem = s.subsystem and j.key = s.key
   and (j.payload_hash is null or s.code is not null and j.state in ('scheduled', 'queued', 'retrying'))

@@ -1,4 +1,5 @@
--- Makes held jobs due if neither their type, their subsystem nor the fleet is paused any more.
+-- Makes held jobs due if neither their type, their subsystem nor the fleet is paused any more. Locked jobs are left to the next
+-- round.
 -- $1 term, $2 at most
 with free as materialized (
     select j.subsystem, j.key
@@ -8,6 +9,7 @@ with free as materialized (
       and not exists (select from gaia.pause p where p.scope in ('*', j.subsystem, j.type))
       and exists (select from gaia.leader where term = $1)
     limit $2
+    for no key update of j, h skip locked
 ), released as (
     update gaia.job j
     set not_before = case when j.state in ('scheduled', 'retrying') then now() end

@@ -8,7 +8,7 @@ select w.id, w.epoch, w.name, w.renewed_at,
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $1::bigint and l.objid::bigint = w.id) as held,
+          and l.classid::bigint = $1::bigint and l.objid::bigint = w.id % 4294967296) as held,
     (extract(epoch from w.lease_until - w.renewed_at) * 1000)::int8 as lease_ms, w.mode = 'pull' as is_pull
 from gaia.worker w, (select greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) as began) server
 where w.state <> 'gone'

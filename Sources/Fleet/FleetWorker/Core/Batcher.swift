@@ -25,6 +25,8 @@ package struct Batcher<Item: Sendable>: Sendable {
 
     /// The number of items that wait, without the batch in flight. It is stored, because the core asks for it after every event.
     package private(set) var count = 0
+    /// The items that wait, without the batch in flight.
+    var items: [Item] { failed.flatMap(\.self) + waiting + postponed.items }
     package var total: Int { count + (inFlight ?? 0) }
     package var isEmpty: Bool { count == 0 && inFlight == nil && postponedCount == 0 }
 

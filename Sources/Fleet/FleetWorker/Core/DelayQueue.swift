@@ -4,6 +4,7 @@ struct DelayQueue<Item: Sendable>: Sendable {
 
     var isEmpty: Bool { entries.isEmpty }
     var count: Int { entries.count }
+    var items: [Item] { entries.map(\.item) }
 
     mutating func add(_ item: Item, until time: ContinuousClock.Instant) { entries.append((time, item)) }
 

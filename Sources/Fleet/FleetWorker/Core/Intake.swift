@@ -99,6 +99,8 @@ package struct Intake: Sendable {
     /// Removes and returns postponed deliveries that are due.
     mutating func due(at now: ContinuousClock.Instant) -> [Arrival] { postponed.due(at: now) }
 
+    var all: [Arrival] { lanes.values.flatMap { $0.urgent + $0.normal } + postponed.items }
+
     /// - Returns: all waiting deliveries.
     package mutating func removeAll() -> [Arrival] {
         order.flatMap { lanes[$0]?.removeAll() ?? [] } + postponed.removeAll()

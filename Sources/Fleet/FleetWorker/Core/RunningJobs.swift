@@ -158,10 +158,16 @@ package struct RunningJobs: Sendable {
 
     /// Interrupts all jobs, so that other workers can run them. Jobs that are already interrupted keep their reason.
     mutating func interruptAll(at now: ContinuousClock.Instant) -> [Run] {
-        entries.compactMap { identity, entry in
-            guard !entry.isSettled, entry.interruption == nil else { return nil }
-            interrupt(identity, .handBack, at: now)
-            return entry.run
+        interrupt(entries.values.map(\.run), at: now)
+    }
+
+    /// The same for these runs.
+    mutating func interrupt(_ runs: [Run], at now: ContinuousClock.Instant) -> [Run] {
+        runs.filter { run in
+            guard let entry = entries[run.identity], entry.run === run, !entry.isSettled, entry.interruption == nil
+            else { return false }
+            interrupt(run.identity, .handBack, at: now)
+            return true
         }.inOrder
     }
 

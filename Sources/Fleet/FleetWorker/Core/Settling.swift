@@ -25,7 +25,8 @@ package final class SettledRun: Sendable {
 
     package var completion: Completion {
         Completion(
-            identity: run.identity, token: run.ownership.token, attempt: run.ownership.attempt, settlement: settlement)
+            identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: run.ownership.attempt,
+            settlement: settlement)
     }
 }
 

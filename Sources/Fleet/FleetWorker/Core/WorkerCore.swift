@@ -27,8 +27,9 @@ import FleetStore
 /// | `Publishing` | when a message can be acknowledged | dies before the result is published, or before the acknowledgement |
 /// | `LedgerRequests` | what to do when the ledger answers, or does not | |
 ///
-/// Other code decides the remaining rows. The leading dispatcher decides that a worker is dead (`WorkerWatch`) and publishes the
-/// jobs of a lost queue (`LostQueueDuty`). `LivenessLock` reconnects. `FleetCoordination` frees the locks of a lost job.
+/// Other code decides the remaining rows. The leading dispatcher decides that a worker is dead (`WorkerWatch`) and publishes
+/// jobs whose message is lost (`QueueComparison`). `LedgerCheck.swift` notices lost commits.
+/// `LivenessLock` reconnects. `FleetCoordination` frees the locks of a lost job.
 package struct WorkerCore: Sendable {
     package typealias Instant = ContinuousClock.Instant
 
@@ -72,6 +73,8 @@ package struct WorkerCore: Sendable {
         /// Events to publish once. No delivery depends on them.
         case events([AMQPMessage])
         case cancelled(JobIdentity, reason: String)
+        /// The ledger has lost the claims or the locks of these runs.
+        case disowned([Run])
         /// These types and subsystems are paused now, and no others.
         case paused(Pauses)
         /// Somebody runs `gaia top`: report the load soon.
@@ -209,6 +212,9 @@ package struct WorkerCore: Sendable {
             publishing.add([publication])
         case .cancelled(let identity, let reason):
             if let run = running.cancel(identity, reason: reason, at: now) { actions.append(.cancel([run])) }
+        case .disowned(let runs):
+            let interrupted = running.interrupt(runs, at: now)
+            if !interrupted.isEmpty { actions.append(.cancel(interrupted)) }
         case .paused(let pauses): pause(pauses)
         case .reportRequested: lease.renewSoon(at: now)
         case .fenced(let owner): lease.markUncertain(owner, at: now)
@@ -361,6 +367,18 @@ package struct WorkerCore: Sendable {
 
     /// Deliveries whose jobs this worker owns, or whose outcomes it still has to write or publish.
     package var deliveriesInProgress: Int { running.entries.count + claiming.suspects.total + publishing.total }
+
+    /// The jobs whose messages this worker holds without a claim.
+    package var unclaimed: [JobIdentity] { (intake.all + claiming.claims.items + claiming.holds.items).map(\.identity) }
+
+    /// Which of these claims, which the ledger showed at `readAt`, belong to no job here. None if a claim from that time may
+    /// still wait for its answer.
+    package func forgotten(_ claims: [ClaimID], readAt: Instant) -> [ClaimID] {
+        guard claiming.claims.isEmpty || claiming.lastAnswerAt > readAt, claiming.suspects.isEmpty,
+            claiming.unconfirmed.isEmpty
+        else { return [] }
+        return claims.filter { running.entries[$0.identity] == nil }
+    }
 
     package var isDraining: Bool { if case .serving = phase { false } else { true } }
 }

@@ -5,7 +5,7 @@ with known as (
     select a.usesysid as role,
         case when l.classid::bigint = $2::bigint then 'dispatcher'
             -- Through JSON, because an older schema does not have this column.
-            when (select to_jsonb(w) ->> 'mode' from gaia.worker w where w.id = l.objid::bigint) = 'intake' then 'web'
+            when (select to_jsonb(w) ->> 'mode' from gaia.worker w where w.id % 4294967296 = l.objid::bigint limit 1) = 'intake' then 'web'
             else 'worker' end as part
     from pg_locks l
     join pg_stat_activity a on a.pid = l.pid

@@ -1,0 +1,115 @@
+import FleetCoordination
+import FleetModel
+import FleetStore
+import Synchronization
+
+/// What a worker does about a broker that has lost messages, and about a database that has lost commits.
+///
+/// | the ledger | the worker | so the worker |
+/// |---|---|---|
+/// | has no claim, or has lost a lock | runs the job | cancels it: another worker can get it |
+/// | has the claim | has completed the job | abandons the claim |
+/// | has a lock or a permit | has released it | releases it again |
+extension Worker {
+    /// How often the worker checks which server has the ledger, and whether a marker waits for its report.
+    private static let serverInterval: Duration = .milliseconds(500)
+    /// How often it compares its claims with the ledger if the server stays the same.
+    private static let claimsInterval: Duration = .seconds(5)
+    /// RabbitMQ takes a message back after 30 minutes by default. This is longer.
+    private static let deliveryAgeMax: Duration = .seconds(3_600)
+
+    func compareWithLedger() async {
+        var server: String?
+        var claimsAt = ContinuousClock.now
+        var rechecked: (claims: [ClaimID], readAt: ContinuousClock.Instant)?
+        while !Task.isCancelled {
+            await brokerHints.wakeUp.wait(atMost: Self.serverInterval)
+            do {
+                try await brokerHints.report(
+                    doubts: { try await store.doubtWorkers(of: $0, for: Self.deliveryAgeMax) }, markers: store.passed)
+                guard let owner else { continue }
+                if let (claims, readAt) = exchange(&rechecked, with: nil) { try await abandon(claims, readAt: readAt) }
+                let (current, report) = try await store.upkeep(of: owner.worker)
+                // So that the leader does not take the messages that wait here for lost: see `QueueComparison`.
+                if let report {
+                    try await store.report(state.withLock { $0.core?.unclaimed ?? [] }, by: owner.worker, at: report)
+                }
+                if current != server { try await compareLocksAndPermits(owner) }
+                guard current != server || claimsAt <= .now else { continue }
+                try await cancelUnclaimed(owner)
+                rechecked = (try await store.recheckedClaims(of: owner), .now)
+                (server, claimsAt) = (current, .now + Self.claimsInterval)
+            } catch {
+                // The next round tries again. The pool logs outages.
+                logger.debug("the worker could not compare its jobs with the ledger: \(error)")
+            }
+        }
+    }
+
+    private var activeRuns: [Run] {
+        state.withLock { $0.core?.running.entries.values.filter { !$0.isSettled }.map(\.run) ?? [] }
+    }
+
+    private func cancelUnclaimed(_ owner: WorkerEpoch) async throws {
+        let runs = activeRuns.filter { $0.owner == owner }
+        if runs.isEmpty { return }
+        let claims = Set(try await store.claims(of: runs.map(\.identity), by: owner))
+        cancel("claim", of: runs.filter { !claims.contains(ClaimID($0.identity, token: $0.ownership.token)) })
+    }
+
+    private func cancel(_ what: String, of lost: [Run]) {
+        // The others have ended meanwhile.
+        let numbers = Set(lost.isEmpty ? [] : activeRuns.map(\.number))
+        let runs = lost.filter { numbers.contains($0.number) }
+        for run in runs {
+            logger.warning(
+                "cancelling \(run.identity), because the ledger no longer has its \(what)", metadata: metadata(run))
+        }
+        if !runs.isEmpty { feed(.disowned(runs)) }
+    }
+
+    private func abandon(_ claims: [ClaimID], readAt: ContinuousClock.Instant) async throws {
+        let forgotten = state.withLock { $0.core?.forgotten(claims, readAt: readAt) ?? [] }
+        if forgotten.isEmpty { return }
+        try await store.abandon(forgotten)
+        logger.debug("\(forgotten.count) jobs that the ledger showed as running do not run here")
+    }
+
+    private func compareLocksAndPermits(_ owner: WorkerEpoch) async throws {
+        let holders = try await locks.compareWithLedger(owner)
+        cancel(
+            "lock",
+            of: activeRuns.filter {
+                holders.contains(LockClaimant(job: $0.identity, token: $0.ownership.token, owner: $0.owner))
+            })
+        try await limits.compareWithLedger(owner)
+    }
+}
+
+/// What a worker has learned from the broker and not yet told the ledger.
+final class BrokerHints: Sendable {
+    /// Subsystems whose messages may be lost, and the last marker of each queue.
+    private let state = Mutex<(doubts: Set<String>, markers: [JobQueue: QueueMarker])>(([], [:]))
+    let wakeUp = AsyncSignal()
+
+    func doubt(_ subsystems: [String]) {
+        state.withLock { $0.doubts.formUnion(subsystems) }
+        wakeUp.notify()
+    }
+
+    func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.queue] = marker } }
+
+    /// Doubts stay until they are reported. A marker can be dropped, because the leader publishes another.
+    func report(doubts report: ([String]) async throws -> Void, markers pass: (QueueMarker) async throws -> Void)
+        async throws
+    {
+        let (doubts, markers) = state.withLock { exchange(&$0, with: ([], [:])) }
+        do {
+            if !doubts.isEmpty { try await report(doubts.sorted()) }
+        } catch {
+            state.withLock { $0.doubts.formUnion(doubts) }
+            throw error
+        }
+        for marker in markers.values { try await pass(marker) }
+    }
+}

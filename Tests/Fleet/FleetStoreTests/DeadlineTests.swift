@@ -1,0 +1,50 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import Testing
+
+@Suite("When a deadline starts", .timeLimit(.minutes(10)))
+struct DeadlineTests {
+    private static let length: Duration = .seconds(3)
+
+    @Test("A job has its whole deadline after a pause, and again after each replay")
+    func pause() async throws {
+        try await Ledger.with { ledger in
+            let (store, worker) = (ledger.store, try await ledger.worker())
+            #expect(try await store.hold([Ledger.request("k", deadline: Self.length)]).count == 1)
+            #expect(try await store.releaseHeld(term: store.beginTerm(name: "d"), atMost: 10) == 1)
+            for _ in 0..<3 {
+                let owned = try await ledger.own("k", by: worker)
+                #expect(owned.remaining == Self.length)
+                _ = try await ledger.complete("k", owned, .discard(JobFailure(.permanent, code: "no", message: "")))
+                _ = try await store.replay([(Ledger.identity("k"), nil)])
+            }
+        }
+    }
+
+    @Test("A second attempt has only the rest of the deadline")
+    func retry() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            let first = try #require(
+                try await ledger.claim(Ledger.request("k", deadline: Self.length), by: worker).ownership)
+            let deadline = try #require(try await ledger.record("k").deadlineAt)
+            _ = try await ledger.complete("k", first, .snooze(delay: .zero))
+            try await ledger.own("k", by: worker)
+            #expect(try await ledger.record("k").deadlineAt == deadline)
+        }
+    }
+
+    @Test("For a pull worker it starts with the first claim too")
+    func pulled() async throws {
+        try await PullLedger.with { pull in
+            var job = try Job(SessionTask(title: "t"), key: "k")
+            job.deadline = Self.length
+            _ = try await pull.store.offer(
+                [ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)], by: pull.intake)
+            #expect(try await pull.record("k").deadlineAt == nil)
+            #expect(try await pull.keys(pull.session("me")) == ["k"])
+            #expect(try await pull.store.timedClaims(term: pull.term).map(\.deadline) == [Self.length])
+        }
+    }
+}

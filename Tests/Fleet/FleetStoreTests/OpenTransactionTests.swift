@@ -1,0 +1,99 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+/// Each SQL function that applications can call, left uncommitted, against each duty of the leader. There are two jobs in each state
+/// that a duty works on. The application calls the function for the first, and the duty must go on with the second.
+@Suite("Open transactions of applications", .timeLimit(.minutes(10)))
+struct OpenTransactionTests {
+    private static let states = ["due", "held", "lost", "failed", "old", "free", "released", "orphaned", "unsafe"]
+
+    private static let setup = """
+        select gaia.enqueue('test.do.v1', '{}', s || n)
+        from unnest(array['\(states.joined(separator: "', '"))']) s, generate_series(1, 2) n where s not in ('released', 'orphaned');
+        select gaia.enqueue_after('["test/good"]', 'test.do.v1', '{}', 'released' || n) from generate_series(1, 2) n;
+        select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['good', 'bad']) k;
+        delete from gaia.scheduled_job where key !~ '^(due|held)';
+        update gaia.scheduled_job set due_at = due_at - interval '1 hour' where key = 'due1';
+        update gaia.scheduled_job set reason = 'held', due_at = gaia.never() where key ~ '^held';
+        update gaia.job set payload_hash = sha256('{}'), not_before = null, message_seen_at = now() - interval '1 hour',
+            claimed_at = case when key !~ '^free' then now() end,
+            state = case when key ~ '^lost' then 'queued' when key ~ '^(failed|free)' then 'discarded'
+                when key ~ '^unsafe' then 'indeterminate' when key = 'bad' then 'cancelled' else 'succeeded' end,
+            finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
+        where key !~ '^(due|held|released)';
+        insert into gaia.queue (subsystem, urgent, checked_until) values ('test', false, now());
+        insert into gaia.group_replay (fingerprint, actor, cutoff) select fingerprint, 'ada', now() + '1 hour' from gaia.discarded_job limit 1;
+        insert into usability.class (id) values ('7b');
+        """
+
+    @Test(
+        "No duty waits for it",
+        arguments: [
+            "gaia.cancel('test', key)", "gaia.replay('test', key)", "gaia.resolve('test', key, 'retry')",
+            "gaia.enqueue('test.do.v1', '{}', key)",
+            "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
+            "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))", "usability.answer_alert(1, 'helped', 'kim')",
+        ])
+    func duties(call: String) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.pool.script(Self.setup)
+            let worker = try await ledger.worker()
+            let firsts = Self.states.map { "'\($0)1'" }.joined(separator: ", ")
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select \(call)::text from unnest(array[\(firsts)]) key")
+                // These did not exist when the application called the function.
+                let orphans = call.contains("enqueue(") ? ["orphaned2"] : ["orphaned1", "orphaned2"]
+                for key in orphans {
+                    try await ledger.pool.script(
+                        "select gaia.enqueue_after('[\"test/bad\"]', 'test.do.v1', '{}', '\(key)')")
+                }
+                // A statement that waits ends with an error, when its time for locks is over.
+                try await Self.lead(ledger.store, ending: worker)
+                try await application.script("rollback")
+            }
+            let states = try await ledger.lines(
+                "select key || ' ' || state from gaia.job where key ~ '2$' order by key")
+            #expect(
+                states == [
+                    "due2 queued", "failed2 queued", "free2 queued", "held2 queued", "lost2 queued",
+                    "orphaned2 cancelled",
+                    "released2 queued", "unsafe2 indeterminate",
+                ])
+            #expect(try await ledger.store.overview().lostMessages > 0)
+            // Nothing was dropped.
+            try await Self.lead(ledger.store, ending: worker)
+            #expect(try await ledger.lines("select key from gaia.job where state in ('scheduled', 'discarded')") == [])
+        }
+    }
+
+    /// Some rounds of all duties, with one job in each batch.
+    private static func lead(_ store: FleetStore, ending worker: WorkerEpoch) async throws {
+        let term = try await store.beginTerm(name: "d")
+        var findings: [JobQueue: QueueFindings] = [:]
+        for _ in 0..<20 {
+            try await store.checkTimeline()
+            _ = try await store.endEpoch(of: worker, term: term)
+            _ = try await store.releaseOrphans(term: term)
+            _ = try await store.releaseHeld(term: term, atMost: 1)
+            _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
+            _ = try await store.resendResults(term: term)
+            _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)
+            for replay in try await store.replays() {
+                try await store.advance(replay, term: term)
+                // As if the wave had ended well.
+                try await store.pool.script("update gaia.group_replay set wave = '{}'")
+            }
+            _ = try await store.retain(pages: 0..<100, Retention(), term: term)
+            _ = try await store.retainRest(Retention(), term: term)
+            _ = try await store.rescueClaims(term: term)
+            _ = try await store.cancelWaiting(term: term, atMost: 1)
+            _ = try await store.published(store.dueResults(atMost: 1, term: term).map { ($0, nil) }, term: term)
+            _ = try await store.tickUsability(term: term)
+            _ = try await store.tickMemory(term: term)
+            try await store.staged(store.normalise(store.due(atMost: 1), term: term), term: term)
+        }
+    }
+}

@@ -1,0 +1,299 @@
+import FleetBroker
+import FleetChaos
+import FleetModel
+import FleetStack
+import FleetStore
+import FleetTestKit
+import Foundation
+import PostgresClient
+import TestSupport
+import Testing
+
+extension TestFleet {
+    /// Enqueues jobs by SQL with the keys PREFIX-1, PREFIX-2, …
+    fileprivate func enqueueBySQL(_ prefix: String, _ count: Int, delay: String = "0") async throws {
+        // The pool's connections may be from before a failover.
+        try await place.withPool { pool in
+            try await pool.script(
+                """
+                select gaia.enqueue('test.work.v1', '{"text": "\(prefix)"}', '\(prefix)-' || n, '\(delay)')
+                from generate_series(1, \(count)) n
+                """)
+        }
+    }
+
+    fileprivate func awaitJobs(_ wanted: [JobState: Int]) async throws {
+        try await eventually("the ledger to have \(wanted)") {
+            try await self.place.withStore { try await $0.counts(subsystem: "test") }.mapValues(\.jobs) == wanted
+        }
+    }
+
+    fileprivate func gaia(_ arguments: String...) async throws -> (status: ChildProcess.ExitStatus, output: String) {
+        try await Program.run(try Program.gaia, arguments, environment: place.environment)
+    }
+}
+
+/// Messages that are lost, and messages that are only slow.
+@Suite("Comparing the ledger with the broker", .timeLimit(.minutes(20)))
+struct ComparisonTests {
+    @Test("Lost jobs are found in a queue that is never empty, and no other job is published again")
+    func busyQueue() async throws {
+        let (recorder, turns) = (Recorder(), ObservedValue(0))
+        // One job at a time, and only when the test has published another.
+        let slow = Work.definition(recorder, timeout: .seconds(3_600)) { _, _ in
+            let mine = recorder.runs.count
+            try await turns.wait(for: "its turn", within: testTimeout) { $0 >= mine }
+            return ""
+        }
+        try await TestFleet.use(workers: 0, dispatchers: 1) { (fleet: TestFleet) async throws -> Void in
+            try await fleet.enqueueBySQL("lost", 10)
+            try await fleet.awaitJobs([.queued: 10])
+            _ = try await fleet.store.pause("test", reason: "")
+            // Without a dispatcher, so that nobody sees the empty queue.
+            _ = try await fleet.leftover()
+            try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
+            try await fleet.enqueue((1...80).map { try Job(Work(), key: "plain-\($0)") })
+            try await fleet.addDispatcher()
+            try await fleet.enqueueBySQL("backlog", 80)
+            try await fleet.awaitJobs([.queued: 90])
+            _ = try await fleet.store.resume("test")
+            let worker = try await fleet.addWorker([slow]) { $0.slotsDefault = 1 }
+            try await eventually("the lost jobs to be found") {
+                let turn = turns.value + 1
+                try await fleet.enqueue(Work(), key: "more-\(turn)")
+                turns.update { $0 = turn }
+                try await recorder.wait(for: "the next job") { $0.count > turn }
+                return try await fleet.store.overview().lostMessages > 0
+            }
+            let more = turns.value
+            turns.update { $0 = .max }
+            try await fleet.awaitJobs([.succeeded: 170 + more])
+            #expect(try await fleet.store.overview().lostMessages == 10)
+            #expect(worker.counters.values.repeats + worker.counters.values.parked == 0)
+            #expect(try await fleet.gaia("status").output.contains("10 jobs without a message"))
+        }
+    }
+
+    @Test("Jobs that a busy worker holds are not lost, although their queue is empty")
+    func prefetched() async throws {
+        let gate = Gate()
+        let waiting = Work.definition(Recorder(), timeout: .seconds(3_600)) { _, _ in
+            try await gate.pass(within: testTimeout * 3)
+            return ""
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [waiting], configure: { $0.slotsDefault = 1 }) {
+            (fleet: TestFleet) async throws -> Void in
+            try await fleet.enqueueBySQL("k", 20)
+            try await fleet.awaitJobs([.queued: 19, .running: 1])
+            let run = try await fleet.gaia("job", "republish", "--timeout", "3600")
+            #expect(run.status == .exited(0) && run.output.contains("gaia.jobs.test: no message is lost"), "\(run)")
+            gate.open()
+            try await fleet.awaitJobs([.succeeded: 20])
+            #expect(try await fleet.store.overview().lostMessages == 0)
+        }
+    }
+
+    @Test("gaia job republish finds lost jobs without a leader, and explain says only what it has checked")
+    func command() async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 1) { (fleet: TestFleet) async throws -> Void in
+            try await fleet.enqueueBySQL("k", 3)
+            try await fleet.awaitJobs([.queued: 3])
+            _ = try await fleet.leftover()
+            var run = try await fleet.gaia("job", "republish")
+            #expect(run.status == .exited(1) && run.output.contains("no consumer"), "\(run)")
+            try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
+            try await fleet.addWorker([Work.definition(Recorder())])
+            run = try await fleet.gaia("job", "explain", "k-1")
+            #expect(run.output.contains("no leader to check that it is not lost"), "\(run)")
+            run = try await fleet.gaia("job", "republish", "--timeout", "3600")
+            #expect(
+                run.output.contains("gaia.jobs.test: 3 without a message") && run.output.contains("no dispatcher"),
+                "\(run)")
+            #expect(try await fleet.gaia("job", "republish", "k-1").status == .exited(0))
+            try await fleet.addDispatcher()
+            try await fleet.awaitJobs([.succeeded: 3])
+            #expect(try await fleet.gaia("job", "republish", "k-1").status == .exited(65))
+        }
+    }
+
+    @Test("A leader that loses the broker steps down only if a follower has one")
+    func leaderWithoutBroker() async throws {
+        try await TestFleet.use(definitions: [Work.definition(Recorder())]) { (fleet: TestFleet) async throws -> Void in
+            let port = try #require(URLComponents(string: fleet.place.amqpURL)?.port)
+            let links = [try await FaultyLink.start(to: port), try await FaultyLink.start(to: port)]
+            try await ProgramGroup.use(environment: fleet.place.environment) {
+                (programs: ProgramGroup) async throws -> Void in
+                var processes: [ChildProcess] = []
+                for (name, link) in zip(["one", "two"], links) {
+                    let url = fleet.place.amqpURL.replacing(":\(port)/", with: ":\(link.port)/")
+                    processes.append(try await programs.serve("dispatcher", name, ["GAIA_AMQP_URL": url]))
+                    try await eventually("a leader") { try await fleet.store.leader()?.leads == true }
+                }
+                links[1].setDown(true)
+                try await eventually("the follower to notice") { try await !fleet.store.isFollowerReady() }
+                links[0].setDown(true)
+                try await fleet.enqueueBySQL("k", 5)
+                #expect(try await processes[0].awaitOutput(containing: "were not confirmed", within: testTimeout))
+                #expect(!processes[0].capturedOutput.contains("has lost the broker"))
+                links[1].setDown(false)
+                try await fleet.awaitJobs([.succeeded: 5])
+                #expect(try await fleet.store.leader()?.name == "two")
+            }
+            for link in links { try await link.close() }
+        }
+    }
+}
+
+/// A private broker and database that lose what they have confirmed.
+@Suite("Restores, failovers and lost disks", .serialized, .timeLimit(.minutes(20)))
+struct RecoveryTests {
+    private static let starting = Task { try await TestStack.start("recovery") }
+
+    private func use(_ body: (PrivateDatabase, Stack, TestFleet) async throws -> Void) async throws {
+        let stack = try await Self.starting.value
+        let servers = try #require(stack.own)
+        try await Isolated.use(on: stack) { place in
+            try await TestFleet.use(place, workers: 0, dispatchers: 1) { fleet in
+                try await eventually("a leader") { try await fleet.store.leader()?.leads == true }
+                try await body(servers.database, servers, fleet)
+            }
+        }
+    }
+
+    /// Each job waits until the test has added its key, or the beginning of its key, to `open`.
+    private func gated(_ recorder: Recorder, _ open: ObservedValue<Set<String>>) -> JobDefinition {
+        Work.definition(recorder, timeout: .seconds(3_600)) { work, context in
+            func wait() async throws {
+                try await open.wait(for: "its turn", within: testTimeout * 5) { $0.contains(work.text) }
+            }
+            guard work.text.hasPrefix("locking") else {
+                try await wait()
+                return ""
+            }
+            return try await context.withLock(work.text, within: testTimeout) { lock in
+                try await context.limits.withPermit(work.text, within: testTimeout) { try await wait() }
+                return "\(lock.token)"
+            }
+        }
+    }
+
+    @Test("After the documented restore all jobs of the backup run, with tokens that are higher each time")
+    func restore() async throws {
+        try await use { database, _, fleet in
+            let (recorder, open) = (Recorder(), ObservedValue<Set<String>>([]))
+            try await fleet.addWorker([gated(recorder, open)]) { $0.slotsDefault = 2 }
+            try await fleet.enqueueBySQL("k", 20)
+            try await fleet.enqueueBySQL("delayed", 1, delay: "1 hour")
+            try await fleet.awaitJobs([.queued: 18, .running: 2, .scheduled: 1])
+            let dump = try await database.dump(database: fleet.place.name)
+            open.update { $0 = ["k", "delayed"] }
+            try await fleet.awaitJobs([.succeeded: 20, .scheduled: 1])
+            for _ in 0..<2 {
+                _ = try await fleet.leftover()
+                let (runs, highest) = (recorder.runs.count, recorder.runs.map(\.context.token).max() ?? 0)
+                try await database.restore(dump)
+                try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
+                _ = try await fleet.place.withStore {
+                    try await $0.runNow(JobIdentity(subsystem: "test", key: "delayed-1"))
+                }
+                try await fleet.addDispatcher()
+                try await eventually("the delayed job to fill the queue") {
+                    try await fleet.place.ready(in: "gaia.jobs.test") ?? 0 > 0
+                }
+                try await fleet.addWorker([gated(recorder, open)])
+                try await fleet.awaitJobs([.succeeded: 21])
+                #expect(
+                    recorder.runs.dropFirst(runs).map { $0.context.token > highest }
+                        == Array(repeating: true, count: 21))
+            }
+            let status = try await fleet.gaia("status").output
+            #expect(status.contains("was restored from a backup") && status.contains("Commits since 20"), "\(status)")
+        }
+    }
+
+    @Test("After a failover that loses commits, every job ends, and no token is issued twice")
+    func failover() async throws {
+        try await use { database, _, fleet in
+            let (recorder, open) = (Recorder(), ObservedValue<Set<String>>([]))
+            try await fleet.store.setLimit("locking", rate: nil, concurrency: 1)
+            // The lease outlasts the failover.
+            try await fleet.addWorker([gated(recorder, open)]) { ($0.slotsDefault, $0.lease) = (4, .seconds(3_600)) }
+            for prefix in ["survives", "locking"] { try await fleet.enqueueBySQL(prefix, 1) }
+            try await eventually("the permit to be taken") {
+                try await !fleet.store.pool.execute(
+                    PostgresStatement(name: "permits", sql: "select from gaia.limit_permit")
+                ).isEmpty
+            }
+            try await fleet.enqueueBySQL("done", 10)
+            try await fleet.awaitJobs([.running: 4, .queued: 8])
+            try await database.withStandby(.asynchronous) { standby in
+                try await standby.stopReplication()
+                open.update { $0 = ["done", "locking"] }
+                try await fleet.enqueue(Work("forgotten"), key: "forgotten")
+                try await fleet.awaitJobs([.running: 2, .succeeded: 11])
+                try database.kill()
+                try await standby.promote()
+            }
+            try await recorder.wait(for: "the job without a claim to run again") {
+                $0.count { $0.work.text == "forgotten" } == 2
+            }
+            #expect(recorder.runs(of: "forgotten").first?.end == .cancelled)
+            // The ledger still has the lock and the permit of this job.
+            try await fleet.awaitJobs([.running: 2, .succeeded: 11])
+            open.update { $0.formUnion(["survives", "forgotten"]) }
+            try await fleet.awaitJobs([.succeeded: 13])
+            #expect(recorder.runs(of: "survives-1").map(\.end) == [.returned])
+            for (key, runs) in Dictionary(grouping: recorder.runs, by: \.context.key) where key != "survives-1" {
+                #expect(runs.map { $0.context.token > 1 << 50 } == [false, true], "\(key)")
+            }
+            #expect(try await fleet.gaia("status").output.contains("failed over"))
+        }
+    }
+
+    @Test("A switch to a synchronous standby cancels no job, and a restart raises no alarm")
+    func plannedSwitch() async throws {
+        try await use { database, _, fleet in
+            let (recorder, open) = (Recorder(), ObservedValue<Set<String>>([]))
+            try await fleet.addWorker([gated(recorder, open)]) { $0.lease = .seconds(3_600) }
+            for prefix in ["k", "locking"] { try await fleet.enqueueBySQL(prefix, 1) }
+            try await fleet.awaitJobs([.running: 2])
+            func awaitChange(_ count: Int) async throws {
+                let rows = PostgresStatement(name: "changes", sql: "select from gaia.timeline")
+                try await eventually("the leader to notice") {
+                    try await fleet.place.withPool { try await $0.execute(rows).count } == count
+                }
+            }
+            try await database.restart()
+            try await awaitChange(2)
+            #expect(try await fleet.place.withStore { try await $0.overview().timelineChange } == nil)
+            try await database.withStandby(.synchronous) { try await $0.promote() }
+            try await awaitChange(3)
+            try await fleet.enqueueBySQL("after", 1)
+            try await recorder.awaitRun(of: "after-1")
+            let rechecks = PostgresStatement(
+                name: "rechecks", sql: "select from gaia.scheduled_job where reason = 'recheck'")
+            try await eventually("the claims to be rechecked") {
+                try await fleet.place.withPool { try await $0.execute(rechecks).count } >= 2
+            }
+            open.update { $0 = ["k", "locking", "after"] }
+            try await fleet.awaitJobs([.succeeded: 3])
+            #expect(recorder.runs.map(\.end) == [.returned, .returned, .returned])
+        }
+    }
+
+    @Test("After the broker has lost its disk, the jobs in the ledger run, also if new jobs fill the queue first")
+    func brokerDisk() async throws {
+        try await use { _, servers, fleet in
+            try await fleet.enqueueBySQL("before", 30)
+            try await fleet.awaitJobs([.queued: 30])
+            try await servers.broker.killAndWipeDisk()
+            try await fleet.enqueueBySQL("meanwhile", 10)
+            try await servers.broker.startAgain()
+            try await fleet.awaitJobs([.queued: 40])
+            let recorder = Recorder()
+            try await fleet.addWorker([Work.definition(recorder)])
+            try await fleet.awaitJobs([.succeeded: 40])
+            #expect(recorder.runs.count == 40)
+        }
+    }
+}

@@ -1,0 +1,14 @@
+import FleetModel
+import FleetStore
+import PostgresClient
+
+extension FleetStore {
+    /// The epoch that claimed a job last; worker 0 if none did.
+    public func lastOwner(of job: JobIdentity) async throws -> WorkerEpoch {
+        let statement = PostgresStatement(
+            name: "test-last-owner",
+            sql: "select worker, epoch from gaia.job where subsystem = $1 and key = $2 and worker is not null")
+        let row = try await pool.execute(statement, [.text(job.subsystem), .text(job.key)]).first
+        return try WorkerEpoch(worker: row?.get(0) ?? 0, epoch: row?.get(1) ?? 0)
+    }
+}
