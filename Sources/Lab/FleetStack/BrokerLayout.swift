@@ -87,6 +87,26 @@ struct BrokerSecrets: Sendable, Codable {
     var cookie = randomPassword()
 }
 
+/// The part of RabbitMQ's definitions that clients need to log in.
+private struct BrokerLogins: Codable {
+    struct User: Codable {
+        let name, passwordHash, hashingAlgorithm: String
+        let tags: [String]
+
+        private enum CodingKeys: String, CodingKey {
+            case name, tags
+            case passwordHash = "password_hash"
+            case hashingAlgorithm = "hashing_algorithm"
+        }
+    }
+
+    struct VirtualHost: Codable { let name: String }
+
+    let users: [User]
+    let vhosts: [VirtualHost]
+    let permissions: [[String: String]]
+}
+
 /// The membership of a node in a cluster.
 struct ClusterMembership: Sendable, Codable {
     /// The name of this node. It is one of `nodes`.
@@ -131,6 +151,7 @@ struct BrokerLayout: Sendable {
 
     private var home: String { directory.file("home") }
     private var node: String { directory.file("node") }
+    private var logins: String { "\(node)/logins.json" }
 
     /// Writes all files except the data.
     func write(_ options: PrivateBroker.Options) throws {
@@ -143,6 +164,21 @@ struct BrokerLayout: Sendable {
         // The file is empty but must exist. Otherwise the scripts read the system's file.
         try writeFile("\(node)/env.conf", "", mode: 0o600, owner: account)
     }
+
+    /// Deletes the data of a node that does not run. Its next start imports the logins.
+    ///
+    /// - Parameter definitions: the output of `rabbitmqctl export_definitions`.
+    func wipeData(keepingLoginsOf definitions: String) throws {
+        let kept: BrokerLogins
+        do { kept = try JSONDecoder().decode(BrokerLogins.self, from: Data(definitions.utf8)) } catch {
+            throw StackError(.refused, "Cannot read the broker's definitions: \(error)")
+        }
+        try writeFile(logins, try encoded(kept), mode: 0o600, owner: account)
+        try StateDirectory("\(node)/data").remove()
+    }
+
+    /// Later starts must not import the logins again, because that would undo changes to them.
+    func forgetLogins() { unlink(logins) }
 
     private func plugins(_ options: PrivateBroker.Options) -> [String] {
         guard options.management else { return options.plugins }
@@ -187,6 +223,7 @@ struct BrokerLayout: Sendable {
             "log.file.rotation.count": "2",
             "log.console": "false",
         ]
+        if access(logins, F_OK) == 0 { lines["load_definitions"] = logins }
         if options.management {
             lines["management.tcp.ip"] = "127.0.0.1"
             lines["management.tcp.port"] = "\(record.managementPort)"

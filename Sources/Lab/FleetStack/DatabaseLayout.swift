@@ -32,7 +32,7 @@ struct DatabaseRecord: PrivateServerRecord {
 ///
 /// ```
 /// database.json  processes.json  postgresql.conf  output.log    owned by the current user
-/// data/  socket/                                                owned by the server's user
+/// data/  socket/  dumps/                                        owned by the server's user
 /// ```
 struct DatabaseLayout: Sendable {
     static let server = "server"
@@ -66,10 +66,7 @@ struct DatabaseLayout: Sendable {
         defer { unlink(passwordFile) }
         var log: [String] = []
         if let logDirectory {
-            let walDirectory = "\(logDirectory)/pg_wal"
-            try StateDirectory(walDirectory).remove()
-            try makeDirectory(walDirectory, mode: 0o700, owner: account)
-            log = ["--waldir", walDirectory, "--wal-segsize", "1"]
+            log = ["--waldir", try makeEmptyLog(in: logDirectory), "--wal-segsize", "1"]
         }
         _ = try await command(
             "\(package.binaries)/initdb",
@@ -78,6 +75,41 @@ struct DatabaseLayout: Sendable {
                 "--auth", "scram-sha-256", "--encoding", "UTF8", "--locale", "C.UTF-8",
             ] + log
         ).run()
+    }
+
+    private func makeEmptyLog(in logDirectory: String) throws -> String {
+        let path = "\(logDirectory)/pg_wal"
+        try StateDirectory(path).remove()
+        try makeDirectory(path, mode: 0o700, owner: account)
+        return path
+    }
+
+    /// Creates the data directory as a copy of a running server, and configures it to follow that server.
+    func makeStandby(of primary: DatabaseLayout) async throws {
+        try StateDirectory(data).remove()
+        try makeDirectory(data, mode: 0o700, owner: account)
+        _ = try await primary.client(
+            "pg_basebackup", ["--pgdata", data, "--write-recovery-conf", "--checkpoint", "fast", "--no-sync"]
+        ).run()
+    }
+
+    /// Takes the data of another server. The old data move to its directory, because deleting them takes time. Both servers
+    /// must be stopped.
+    func takeData(of other: DatabaseLayout, logDirectory: String?) async throws {
+        for (from, to) in [(data, other.directory.file("replaced")), (other.data, data)] where rename(from, to) != 0 {
+            throw systemError("Cannot rename \(from) to \(to)")
+        }
+        guard let logDirectory else { return }
+        let (inside, outside) = ("\(data)/pg_wal", try makeEmptyLog(in: logDirectory))
+        _ = try await command("/bin/cp", ["--recursive", "\(inside)/.", outside]).run()
+        try StateDirectory(inside).remove()
+        try makeLink(inside, to: outside)
+    }
+
+    /// A path for a new dump.
+    func newDumpFile() throws -> String {
+        try makeDirectory(directory.file("dumps"), mode: 0o700, owner: account)
+        return directory.file("dumps/\(UUID().uuidString).dump")
     }
 
     /// Writes the whole configuration. The file from initdb is not used.
@@ -124,11 +156,18 @@ struct DatabaseLayout: Sendable {
     }
 
     func psql(_ sql: String, database: String) -> Command {
-        var command = command(
-            package.psql,
+        client(
+            "psql",
             ["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set", "ON_ERROR_STOP=1"]
-                + ["--host", "127.0.0.1", "--port", "\(record.port)", "--username", PrivateDatabase.user]
                 + ["--dbname", database, "--command", sql]
+        )
+    }
+
+    /// A call of one of PostgreSQL's client programs, which connects to this server.
+    func client(_ program: String, _ arguments: [String]) -> Command {
+        var command = command(
+            "\(package.binaries)/\(program)",
+            ["--host", "127.0.0.1", "--port", "\(record.port)", "--username", PrivateDatabase.user] + arguments
         )
         // Not as an argument, since every user can read those.
         command.environment["PGPASSWORD"] = record.password

@@ -19,6 +19,8 @@
 /// - Data are as durable as in production: fsync is on, so a killed server still has everything that it confirmed.
 /// - For root, the servers run as the packages' users `rabbitmq` and `postgres`. Otherwise they run as the current user.
 ///
+/// To lose data on purpose, use ``PrivateStandby``, ``PrivateDatabase/restore(_:)`` or ``PrivateBroker/killAndWipeDisk()``.
+///
 /// ``ChildProcess`` starts any other child process.
 
 /// Why a server or a child could not be started, reached or stopped, and what to do.

@@ -66,7 +66,6 @@ struct BrokerPackage: Sendable {
 /// PostgreSQL's installed files.
 struct DatabasePackage: Sendable {
     let binaries: String
-    let psql: String
 
     /// Finds the highest installed version.
     static func locate(prefix: String) throws -> DatabasePackage {
@@ -88,6 +87,6 @@ struct DatabasePackage: Sendable {
                 "psql is not installed (\(binaries)/psql is missing). Run `apt-get install postgresql-client`."
             )
         }
-        return DatabasePackage(binaries: binaries, psql: "\(binaries)/psql")
+        return DatabasePackage(binaries: binaries)
     }
 }

@@ -237,6 +237,17 @@ public final class PrivateBroker: Sendable, PrivateServer {
         _ = try processes[BrokerLayout.node]?.awaitEnd(within: .seconds(10))
     }
 
+    /// Kills a single node and deletes its data. After ``startAgain()`` it has its users, virtual hosts and permissions, like a new
+    /// server that an operator has set up. Queues, exchanges, policies and messages are lost.
+    public func killAndWipeDisk() async throws {
+        guard layout.record.membership == nil else {
+            throw StackError(.refused, "\(nodeName) is a node of a cluster. Only a single node can lose its disk.")
+        }
+        let definitions = try await control(["export_definitions", "-"])
+        try kill()
+        try layout.wipeData(keepingLoginsOf: definitions)
+    }
+
     /// Starts again on the same ports and data, after ``kill()`` or ``stop()``.
     public func startAgain() async throws { try await startIfStopped() }
 
@@ -287,6 +298,7 @@ extension PrivateBroker {
             try await mapper?.start()
             try await awaitReady(
                 try startMainProcess(layout.nodeCommand, parentDeathSignal: SIGKILL, log: layout.outputLog))
+            layout.forgetLogins()
         } catch {
             try await processes.end(BrokerLayout.node, by: [])
             try await mapper?.end(within: .zero)

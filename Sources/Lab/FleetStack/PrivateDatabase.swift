@@ -116,6 +116,31 @@ public final class PrivateDatabase: Sendable, PrivateServer {
         "\"" + name.split(separator: "\"", omittingEmptySubsequences: false).joined(separator: "\"\"") + "\""
     }
 
+    // MARK: Backups
+
+    /// A backup of one database. Its file is in the server's directory.
+    public struct Dump: Sendable {
+        public let database: String
+        public let file: String
+    }
+
+    /// Backs up a database with `pg_dump`.
+    public func dump(database: String = "gaia") async throws -> Dump {
+        let file = try layout.newDumpFile()
+        _ = try await layout.client("pg_dump", ["--format", "custom", "--file", file, "--dbname", database]).run()
+        return Dump(database: database, file: file)
+    }
+
+    /// Replaces the database of a dump with a new one that `pg_restore` has filled. Closes the connections to the old one.
+    public func restore(_ dump: Dump) async throws {
+        // It has another name until it is complete, so that no client sees a part of it.
+        let draft = "restored_\(randomPassword())"
+        _ = try await createDatabase(draft)
+        _ = try await layout.client("pg_restore", ["--single-transaction", "--dbname", draft, dump.file]).run()
+        try await dropDatabase(dump.database)
+        _ = try await psql("alter database \(draft) rename to \(Self.quoted(dump.database))", database: "postgres")
+    }
+
     // MARK: Stopping and starting
 
     /// Ends all sessions and shuts down. When this returns, all its processes have ended and its port is free.

@@ -34,6 +34,22 @@ extension ServerTests {
             }
         }
 
+        @Test("A broker whose disk was wiped has its logins and no queues")
+        func wiping() async throws {
+            try await withStackDirectory { directory in
+                let broker = try await PrivateBroker.start(PrivateBroker.Options(directory: directory))
+                let management = try #require(broker.management)
+                _ = try await broker.createVirtualHost("other")
+                _ = try await management.send("PUT", "/api/queues/other/lost", body: #"{"durable":true}"#)
+                try await broker.killAndWipeDisk()
+                try await broker.startAgain()
+                _ = try await management.send("PUT", "/api/queues/other/new", body: #"{"durable":true}"#)
+                let queues = try await broker.control(["list_queues", "--vhost", "other", "--no-table-headers", "name"])
+                #expect(queues == "new\n")
+                try await broker.stop()
+            }
+        }
+
         @Test("A paused broker does not answer, and works again when it is resumed")
         func pausing() async throws {
             try await withStackDirectory { directory in

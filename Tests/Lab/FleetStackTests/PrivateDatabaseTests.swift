@@ -69,6 +69,50 @@ extension ServerTests {
             }
         }
 
+        @Test("A promoted standby serves at the primary's address, without the commits that it did not get")
+        func promotion() async throws {
+            try await withStackDirectory { directory in
+                let database = try await PrivateDatabase.start(
+                    PrivateDatabase.Options(directory: "\(directory)/database", logDirectory: directory))
+                _ = try await database.psql("create table kept (n int)")
+                try await database.withStandby(.asynchronous) { standby in
+                    _ = try await database.psql("insert into kept values (1)")
+                    try await standby.stopReplication()
+                    _ = try await database.psql("insert into kept values (2)")
+                    try database.kill()
+                    try await standby.promote()
+                }
+                try await database.withStandby(.synchronous) { standby in
+                    #expect(try await database.psql("select sync_state from pg_stat_replication") == "sync\n")
+                    _ = try await database.psql("insert into kept values (3)")
+                    try await standby.promote()
+                }
+                _ = try await database.psql("insert into kept values (4)")
+                #expect(try await database.psql("select n from kept order by n") == "1\n3\n4\n")
+                // The name of a log segment begins with its timeline.
+                let segments = try FileManager.default.contentsOfDirectory(atPath: "\(directory)/pg_wal")
+                #expect(segments.contains { $0.hasPrefix("000000030") })
+                try await database.stop()
+                #expect(processes(under: directory).isEmpty)
+            }
+        }
+
+        @Test("A restore replaces a database with a new one that has the rows of the dump")
+        func restoring() async throws {
+            try await withStackDirectory { directory in
+                let database = try await PrivateDatabase.start(PrivateDatabase.Options(directory: directory))
+                let identity = "select oid from pg_database where datname = current_database()"
+                let old = try await database.psql(identity)
+                _ = try await database.psql("create table kept as select 1 as n")
+                let dump = try await database.dump()
+                _ = try await database.psql("insert into kept values (2)")
+                try await database.restore(dump)
+                #expect(try await database.psql("select n from kept") == "1\n")
+                #expect(try await database.psql(identity) != old)
+                try await database.stop()
+            }
+        }
+
         @Test("A paused database does not answer, and works again when it is resumed")
         func pausing() async throws {
             try await withStackDirectory { directory in
