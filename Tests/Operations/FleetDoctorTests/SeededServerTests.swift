@@ -1,5 +1,6 @@
 import FleetStack
 import FleetTestKit
+import Foundation
 import Testing
 
 @testable import FleetDoctor
@@ -31,6 +32,57 @@ struct SeededServerTests {
             try await repair(stack)
             try result.get()
             try await deployment.expect([])
+        }
+    }
+
+    @Test("The doctor warns about a standby only if it is asynchronous", arguments: [true, false])
+    func standby(isSynchronous: Bool) async throws {
+        let stack = try await Self.starting.value
+        try await HealthyDeployment.use(on: stack) { deployment in
+            try await #require(stack.own).database.withStandby(isSynchronous ? .synchronous : .asynchronous) { _ in
+                let faults: Set<Fault> = isSynchronous ? [] : [.standbyAsynchronous]
+                try await deployment.expect(faults)
+                // This role cannot see the state of standbys.
+                let worker = try deployment.roles.database(.worker)
+                let found = try await deployment.examine { $0.database = worker }.findings.map(\.fault)
+                #expect(found.contains(.standbyAsynchronous) == !isSynchronous)
+            }
+        }
+    }
+
+    @Test("Commands choose the host that the URL asks for, and do not miss running processes on a standby")
+    func hosts() async throws {
+        let stack = try await Self.starting.value
+        try await HealthyDeployment.use(on: stack) { deployment in
+            try await deployment.fleet.store.pool.script("select gaia.enqueue('test.work.v1', '{}', 'one', '1 hour')")
+            try await #require(stack.own).database.withStandby(.asynchronous) { standby in
+                let ports = try [stack.databaseURL, standby.server.url].map { try #require(URL(string: $0)?.port) }
+                func gaia(_ words: [String], _ url: String, _ order: [Int], _ kind: String) async throws -> String {
+                    let hosts = order.map { "127.0.0.1:\(ports[$0])" }.joined(separator: ",")
+                    var environment = deployment.place.environment
+                    environment["GAIA_DATABASE_URL"] =
+                        url.replacing("127.0.0.1:\(ports[0])", with: hosts) + "?target_session_attrs=\(kind)"
+                    let run = try await Program.run(try Program.gaia, words, environment: environment)
+                    #expect(run.status != .exited(69), "\(run.output)")
+                    return run.output
+                }
+                for url in [deployment.place.databaseURL, try deployment.roles.url(.monitor)] {
+                    for command in ["doctor", "status"] {
+                        let output = try await gaia([command], url, [1, 0], "read-write")
+                        #expect(output.contains("dispatcher-") && !output.contains("read-only standby"), "\(output)")
+                    }
+                    for words in [["doctor"], ["status"], ["top", "--once"], ["job", "explain", "one"]] {
+                        let output = try await gaia(words, url, [0, 1], "prefer-standby")
+                        #expect(
+                            output.contains("read-only standby") || output.contains("database-standby"), "\(output)")
+                        for advice in ["gaia dispatcher", "gaia worker", "no leader", "does not answer"] {
+                            #expect(!output.contains(advice), "\(output)")
+                        }
+                    }
+                }
+                let alone = try await gaia(["status"], deployment.place.databaseURL, [0], "prefer-standby")
+                #expect(alone.contains("leader: dispatcher-"), "\(alone)")
+            }
         }
     }
 
