@@ -92,7 +92,7 @@ extension FleetStore {
     /// Like ``claim(_:by:)``, but compares only the text of payloads: the same content in another notation is a conflict.
     func claimByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
         if requests.isEmpty { return [] }
-        let rows = try await pool.execute(
+        let rows = try await lockingJobs(
             SQL.claim, [.int64(owner.worker), .int32(owner.epoch)] + Self.columns(requests))
         var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
         let positions = Self.positions(of: requests)
@@ -139,7 +139,7 @@ extension FleetStore {
     /// Like ``classify(_:by:)``, but compares only the text of payloads.
     func classifyByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
         if requests.isEmpty { return [] }
-        let rows = try await pool.execute(
+        let rows = try await lockingJobs(
             SQL.classify,
             [
                 .int64(owner.worker), .int32(owner.epoch),

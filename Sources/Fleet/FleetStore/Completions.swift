@@ -64,7 +64,7 @@ extension FleetStore {
         let subsystems = PostgresValue.textArray(completions.map { $0.identity.subsystem })
         let keys = PostgresValue.textArray(completions.map { $0.identity.key })
 
-        let results = try await pool.pipeline([
+        let results = try await lockingJobs([
             (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
             (SQL.waiters, [subsystems, keys]),
         ])

@@ -20,7 +20,20 @@ import PostgresClient
 public struct FleetStore: Sendable {
     package let pool: PostgresPool
 
+    /// Whether batches of jobs wait only a moment for a locked row. Then halving a batch finds that row quickly.
+    package var isImpatient = false
+
     public init(pool: PostgresPool) { self.pool = pool }
+
+    /// Runs statements that lock a batch of jobs, in one transaction.
+    func lockingJobs(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
+        guard isImpatient else { return try await pool.pipeline(statements) }
+        return Array(try await pool.pipeline([(SQL.impatient, [])] + statements).dropFirst())
+    }
+
+    func lockingJobs(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
+        try await lockingJobs([(statement, values)])[0]
+    }
 
     /// Settings for the connections of workers and dispatchers. All their statements find rows by key or by an index.
     ///
@@ -63,6 +76,7 @@ enum SQL {
     static let workerLiveness = statement("worker-liveness", EmbeddedText.worker_liveness_sql)
     static let endEpoch = statement("end-epoch", EmbeddedText.end_epoch_sql)
     static let orphaned = statement("orphaned", EmbeddedText.orphaned_sql)
+    static let impatient = statement("impatient", EmbeddedText.impatient_sql)
     static let claim = statement("claim", EmbeddedText.claim_sql)
     static let classify = statement("classify", EmbeddedText.classify_sql)
     static let complete = statement("complete", EmbeddedText.complete_sql)

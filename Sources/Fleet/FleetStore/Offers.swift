@@ -39,7 +39,7 @@ extension FleetStore {
                 ClaimRequest(job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0)
             }
             let tasks = try requests.map { $0.job.type == SessionTask.type ? try SessionTask.row(of: $0.payload) : nil }
-            let others = try await pool.execute(SQL.offer, Self.columns(jobs) + [.textArray(tasks)])
+            let others = try await lockingJobs(SQL.offer, Self.columns(jobs) + [.textArray(tasks)])
                 .filter { try $0.get(1, as: String.self) != "offered" }.map { try $0.get(0, as: Int.self) - 1 }
             var answers = [ClaimAnswer](repeating: .parked, count: requests.count)
             for (index, answer) in zip(others, try await classifyByPayloadText(others.map { requests[$0] }, by: owner))

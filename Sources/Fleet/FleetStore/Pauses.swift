@@ -95,7 +95,7 @@ extension FleetStore {
                 .textArray(jobs.map(\.type.subsystem)), .textArray(jobs.map(\.key)), .textArray(jobs.map(\.replyTo)),
                 .textArray(jobs.map(\.correlationID)),
             ]
-            let rows = try await pool.pipeline([(SQL.hold, Self.columns(requests)), (SQL.holdFinish, replies)])[0]
+            let rows = try await lockingJobs([(SQL.hold, Self.columns(requests)), (SQL.holdFinish, replies)])[0]
             return Set(try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) })
         }
         let held = try await hold(requests)

@@ -15,6 +15,7 @@ extension Worker {
         } catch {
             if DatabaseFault.isData(error) { return .unanswered(request, .invalidData("\(error)")) }
             let isLock = DatabaseFault.isLock(error)
+            if isLock { databaseErrors.withLock { $0.lockedAt = .now } }
             if databaseErrors.withLock({ $0.fail("\(error)", isClaim: request.isClaim, at: .now) }) {
                 let what = isLock ? "another transaction keeps a job's row locked" : "the database does not answer"
                 logger.warning("\(what): \((error as? PostgresError)?.message ?? "\(error)")")
@@ -23,10 +24,18 @@ extension Worker {
         }
     }
 
+    /// An application can keep a job's row locked for hours. That job is tried again every second, together with other jobs, and
+    /// they must not wait for it each time.
+    private var batchStore: FleetStore {
+        var store = store
+        store.isImpatient = databaseErrors.withLock(\.lockedAt).map { .now - $0 < WorkerCore.lockedPause * 5 } ?? false
+        return store
+    }
+
     private func ask(_ request: WorkerCore.Request) async throws -> WorkerCore.Response {
         switch request {
         case .claim(let batch, let owner) where configuration.mode == .intake:
-            let answers = try await store.offer(batch.map(\.claim), by: owner)
+            let answers = try await batchStore.offer(batch.map(\.claim), by: owner)
             for (arrival, answer) in zip(batch, answers) {
                 // Here every new job counts as parked, so that answer is no repeat.
                 if case .parked = answer { continue }
@@ -36,15 +45,15 @@ extension Worker {
         case .claim(let batch, let owner):
             jobMetrics.claimed(batch.count)
             configuration.fault?.reach(.claiming, batch.map(\.job.key))
-            let answers = try await store.claim(batch.map(\.claim), by: owner)
+            let answers = try await batchStore.claim(batch.map(\.claim), by: owner)
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: false)
         case .classify(let batch, let owner):
-            let answers = try await store.classify(batch.map(\.claim), by: owner)
+            let answers = try await batchStore.classify(batch.map(\.claim), by: owner)
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
         case .hold(let batch):
-            let held = try await store.hold(batch.map(\.claim))
+            let held = try await batchStore.hold(batch.map(\.claim))
             counters.count { $0.parked += held.count }
             return .held(batch, held)
         case .runAlone(let suspect):
@@ -156,7 +165,7 @@ extension Worker {
     private func complete(_ settledRuns: [SettledRun]) async throws -> [CompletionResult] {
         jobMetrics.completed(settledRuns.count)
         for settled in settledRuns { trace(settled.run)?.ran(settled.settlement, at: settled.ended) }
-        let answers = try await store.complete(settledRuns.map(\.completion), worker: configuration.name)
+        let answers = try await batchStore.complete(settledRuns.map(\.completion), worker: configuration.name)
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
         // All jobs of a batch have the same time of completion.
@@ -224,6 +233,8 @@ struct DatabaseErrors: Sendable {
     private var lastLogged: ContinuousClock.Instant?
     /// Why the last claim failed; nil if it succeeded.
     private(set) var claimError: String?
+    /// When a statement last gave up waiting for a lock.
+    var lockedAt: ContinuousClock.Instant?
 
     mutating func succeed(isClaim: Bool) { if isClaim { claimError = nil } }
 

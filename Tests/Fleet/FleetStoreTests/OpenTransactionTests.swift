@@ -69,6 +69,23 @@ struct OpenTransactionTests {
         }
     }
 
+    @Test("A worker that has met a locked job does not wait for it again")
+    func impatientWorker() async throws {
+        try await Ledger.with { ledger in
+            var store = ledger.store
+            store.isImpatient = true
+            let worker = try await ledger.worker()
+            try await ledger.pool.withConnection { [store] application in
+                try await application.script("begin; select gaia.enqueue('test.do.v1', '{}', 'k')")
+                let error = await #expect(throws: PostgresError.self) {
+                    try await store.claim([Ledger.request("k")], by: worker)
+                }
+                #expect(error?.sqlState == "55P03")
+                try await application.script("rollback")
+            }
+        }
+    }
+
     /// Some rounds of all duties, with one job in each batch.
     private static func lead(_ store: FleetStore, ending worker: WorkerEpoch) async throws {
         let term = try await store.beginTerm(name: "d")
