@@ -22,8 +22,6 @@ public struct ChaosOptions: Sendable {
     public var length: Duration = .zero
     /// Whether some jobs kill the worker that runs them.
     public var hasPoison = true
-    /// How long the fleet may take to finish all jobs after the last fault.
-    public var settleLimit: Duration = .seconds(120)
 
     public init() {}
 
@@ -34,6 +32,10 @@ public struct ChaosOptions: Sendable {
 
     /// The workers' lease. It is short, so that many leases end during a run.
     static let lease: Duration = .seconds(5)
+    /// The lease of the worker for ``ProbeJobs``. It outlasts a switch of the database on a slow machine.
+    static let probeLease: Duration = .seconds(60)
+    /// How long the harness waits while nothing makes progress. It only tells a hang from a slow machine.
+    static let patience: Duration = .seconds(120)
     /// After this time without its liveness lock, a worker counts as dead.
     static let grace: Duration = .seconds(1)
     static let poll: Duration = .milliseconds(200)
@@ -96,7 +98,10 @@ public struct ChaosPlan: Sendable, Hashable {
         }
 
         private mutating func place(_ injection: Injection, at start: Int) {
-            let injection = injection.with(number: injections.count, at: max(start, free[injection.part.group] ?? 0))
+            let earliest =
+                injection.fault.isExclusive
+                ? end : max(free[injection.part.group] ?? 0, injections.last(where: \.fault.isExclusive)?.end ?? 0)
+            let injection = injection.with(number: injections.count, at: max(start, earliest))
             free[injection.part.group] = injection.end
             injections.append(injection)
         }

@@ -20,6 +20,8 @@ public struct ChaosReport: Sendable {
     public let counts: [Count]
     /// Seconds from the kill of a worker until another worker claimed its jobs, if no other fault was active.
     public let rescueSeconds: [Double]
+    /// For each fault whose recovery the harness waited for: how long it took; nil if the fleet did not recover.
+    public let recoveries: [(fault: Fault, seconds: Double?)]
     /// The histories of some jobs for which a guarantee was violated.
     public let timelines: [String]
     /// One line for each injection, with the evidence that it happened.
@@ -27,21 +29,17 @@ public struct ChaosReport: Sendable {
     /// The memory, descriptors, threads and sockets of the fleet's processes.
     public let footprint: Footprint
 
-    init(_ options: ChaosOptions, _ evidence: Evidence, isSettled: Bool, failure: ChaosError?) {
+    init(_ options: ChaosOptions, _ evidence: Evidence, failure: ChaosError?) {
         self.failure = failure
         let checker = Checker(evidence)
-        var violations = checker.violations()
-        if !isSettled {
-            violations.append(
-                Violation(
-                    invariant: "all jobs end in time",
-                    text: "some jobs had not ended or had no result \(options.settleLimit) after the last fault",
-                    keys: []))
-        }
+        let violations = checker.violations()
         seed = options.seed
         footprint = evidence.footprint
         self.violations = violations
         rescueSeconds = checker.rescueSeconds
+        recoveries = evidence.injections.filter { $0.outcome.recovery != nil || !$0.outcome.stuck.isEmpty }.map {
+            ($0.injection.fault, $0.outcome.recovery?.inSeconds)
+        }
         faultCounts = Fault.allCases.compactMap { fault in
             let count = evidence.injections.filter { $0.injection.fault == fault }.count
             return count > 0 ? (fault, count) : nil
@@ -62,7 +60,8 @@ public struct ChaosReport: Sendable {
         func journal(_ outcome: JournalEntry.Outcome) -> Int {
             evidence.journal.filter { $0.outcome == outcome }.count
         }
-        let states = Dictionary(grouping: evidence.ledger.values, by: \.state).mapValues(\.count)
+        let jobs = evidence.ledger.filter { !ProbeJobs.isProbe($0.key) }
+        let states = Dictionary(grouping: jobs.values, by: \.state).mapValues(\.count)
         let effects = evidence.effects.filter { $0.step == .effect && $0.isAccepted }
         let acknowledged = Set(evidence.journal.filter { $0.outcome == .ok }.map(\.key))
         var counts = [
@@ -72,8 +71,11 @@ public struct ChaosReport: Sendable {
             Count(name: "transactions rolled back", value: journal(.rolledBack)),
             Count(name: "jobs confirmed", value: acknowledged.count),
             Count(
-                name: "jobs lost with their deleted queue",
+                name: "jobs lost with a queue or a commit",
                 value: acknowledged.subtracting(evidence.ledger.keys).count),
+            Count(name: "changes of jobs lost with a commit", value: checker.losses.changes.count),
+            Count(
+                name: "results lost with a queue", value: checker.losses.results.count { evidence.results[$0] == nil }),
         ]
         for (state, count) in states.sorted(by: { $0.key < $1.key }) {
             counts.append(
@@ -128,11 +130,13 @@ struct Timeline {
                 "producer  \($0.route.rawValue): \($0.outcome.rawValue), payload '\($0.nonce)' \($0.why)"
             )
         }
-        lines += evidence.transitions.filter { $0.key == key }.map { line in
+        let lost = evidence.injections.flatMap(\.outcome.lostChanges).map { ($0, "lost      ") }
+        lines += (evidence.transitions.map { ($0, "ledger    ") } + lost).filter { $0.0.key == key }.map {
+            line, label in
             let worker = line.worker.flatMap { evidence.workerNames[$0] } ?? ""
             return (
                 line.at - evidence.epoch,
-                "ledger    \(line.oldState ?? "-") → \(line.newState), token \(line.token), owner \(worker) epoch \(line.epoch ?? 0), by \(line.application)"
+                "\(label)\(line.oldState ?? "-") → \(line.newState), token \(line.token), owner \(worker) epoch \(line.epoch ?? 0), by \(line.application)"
             )
         }
         lines += evidence.effects.filter { $0.key == key }.map {

@@ -38,7 +38,7 @@ public struct ChaosRun: Sendable {
     private static let connectionsPerWeb = 14
 
     private var connectionsMax: Int {
-        (options.workers + options.dispatchers) * Self.connectionsPerProcess + ChaosOptions.webs
+        (options.workers + 1 + options.dispatchers) * Self.connectionsPerProcess + ChaosOptions.webs
             * Self.connectionsPerWeb + 10
     }
 
@@ -84,9 +84,7 @@ public struct ChaosRun: Sendable {
     }
 
     private func perform(_ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?) async throws -> ChaosReport {
-        var database = try PostgresConfiguration(url: stack.database.url)
-        database.applicationName = Observer.applicationName
-        database.poolSize = Observer.poolSize
+        let database = try Observer.configuration(stack.database.url)
         var amqp = try AMQPConfiguration(url: stack.environment["GAIA_AMQP_URL"] ?? "")
         amqp.connectionName = "chaos observer"
         let pool = PostgresPool(configuration: database, logger: logger)
@@ -96,7 +94,7 @@ public struct ChaosRun: Sendable {
         do {
             _ = try await FleetStore(pool: pool).migrate()
             try await observer.install()
-            try await FleetBroker.awaitReady(amqp, Observer.topology, limit: .seconds(30), logger: logger)
+            try await FleetBroker.awaitReady(amqp, Observer.topology, limit: ChaosOptions.patience, logger: logger)
             if let cluster = stack.cluster {
                 for queue in Observer.topology.queues { try await cluster.awaitQuorum(of: queue.name) }
             }
@@ -191,6 +189,12 @@ public struct ChaosRun: Sendable {
             let release = number == 1 && options.workers > 1 ? ["--old-release"] : []
             workers.append(try await supervisor("worker-\(number)", program.worker + release))
         }
+        let probeWorker = try await supervisor(
+            "probe-worker", program.worker + ["--probes"],
+            [
+                "GAIA_WORKER_LEASE_MS": "\(ChaosOptions.probeLease.milliseconds)",
+                "GAIA_WORKER_SLOTS_DEFAULT": "\(ProbeJobs.slots)",
+            ])
         var dispatchers: [Supervisor] = []
         for number in 1...options.dispatchers {
             dispatchers.append(try await supervisor("dispatcher-\(number)", program.dispatcher))
@@ -210,7 +214,7 @@ public struct ChaosRun: Sendable {
                 try await supervisor("session-\(index + 1)", program.session + urls, ["GAIA_PULL_TOKEN": secret]))
         }
         return Supervisors(
-            workers: workers, dispatchers: dispatchers, webs: webs, sessions: sessions,
+            workers: workers, dispatchers: dispatchers, webs: webs, sessions: sessions, probeWorker: probeWorker,
             live: LiveProbe(ports: ports, token: token))
     }
 
@@ -230,7 +234,7 @@ public struct ChaosRun: Sendable {
         }
         let ending: Result<ChaosReport, any Error>
         do {
-            try await chaosEventually("the fleet to be ready", within: .seconds(60)) {
+            try await chaosEventually("the fleet to be ready") {
                 // Each `gaia web` has a row too.
                 let expected = supervisors.count - fleet.dispatchers.count
                 let live = try await observer.ask("select count(*) from gaia.worker where state = 'live'").single()
@@ -243,7 +247,7 @@ public struct ChaosRun: Sendable {
         }
         var stops: [Supervisor.Exit] = []
         for supervisor in supervisors {
-            if let status = try await supervisor.close(grace: .seconds(40)) {
+            if let status = try await supervisor.close(grace: ChaosOptions.patience) {
                 stops.append(
                     Supervisor.Exit(at: clock.now, process: supervisor.process, status: status, wasRequested: true))
             }
@@ -263,7 +267,7 @@ public struct ChaosRun: Sendable {
         let workload = Workload(seed: options.seed, jobs: options.jobs, hasPoison: options.hasPoison)
         let last = Mutex("")
         let injector = Injector(
-            stack: stack, fleet: fleet, observer: observer, clock: clock,
+            stack: stack, fleet: fleet, observer: observer, clock: clock, target: target,
             walVolume: volume, clockLibrary: program.clockLibrary,
             onInjection: { fault in last.withLock { $0 = fault } })
         var database = try PostgresConfiguration(url: stack.database.url)
@@ -276,7 +280,8 @@ public struct ChaosRun: Sendable {
         try await fleet.live.subscribe()
         async let _ = fleet.live.publish(observer.amqp, logger: logger)
         clock.begin()
-        let epoch = try await observer.epoch()
+        // The database runs on this machine, so it has the same clock.
+        let epoch = Date().timeIntervalSince1970
         let watching = Task {
             while !Task.isCancelled {
                 let processes = supervisors.compactMap { supervisor in
@@ -297,23 +302,25 @@ public struct ChaosRun: Sendable {
         }
         defer { watching.cancel() }
         func check(after failure: ChaosError?) async throws -> ChaosReport {
-            let isSettled = try await settle(workload, producers.journal, observer)
+            let saved = injector.saved.withLock { $0 }
+            try await settle(workload, producers.journal, observer, injector.done)
+            let leftInQueues = try await stuckInQueues(observer)
+            let deadLetters = saved.deadLetters + (try await observer.drain(FleetBroker.deadQueue))
             let evidence = Evidence(
                 workload: workload, journal: producers.journal.entries, effects: target.effects,
                 results: observer.results.byKey, ledger: try await observer.ledger(),
                 transitions: try await observer.transitions(), workerNames: try await observer.workerNames(),
-                staleWrites: try await observer.staleWrites(), injections: injector.done,
+                staleWrites: saved.staleWrites + (try await observer.staleWrites()), injections: injector.done,
                 ends: supervisors.flatMap(\.ends).sorted { $0.at < $1.at }, footprint: sampler.footprint,
                 connectionsMax: connectionsMax,
-                deadLetters: try await observer.drain(FleetBroker.deadQueue).map {
+                deadLetters: deadLetters.map {
                     (
                         $0.reason, Workload.key(ofWireKey: $0.key ?? ""),
                         String(decoding: $0.delivery.body, as: UTF8.self)
                     )
-                }, leftInQueues: try await stuckInQueues(observer),
-                deadlocks: try await observer.deadlocks(), epoch: epoch,
-                live: try await fleet.live.settle(within: options.settleLimit))
-            return ChaosReport(options, evidence, isSettled: isSettled, failure: failure)
+                }, leftInQueues: leftInQueues, deadlocks: saved.deadlocks + (try await observer.deadlocks()),
+                epoch: epoch, live: try await fleet.live.settle(within: ChaosOptions.patience))
+            return ChaosReport(options, evidence, failure: failure)
         }
         do {
             try await inject(plan, injector, producers)
@@ -361,62 +368,51 @@ public struct ChaosRun: Sendable {
         }
     }
 
-    /// Waits until every confirmed job has ended and has a result, or must wait for ever.
-    ///
-    /// - Returns: whether that happened within the limit.
-    private func settle(_ workload: Workload, _ journal: Producers.Journal, _ observer: Observer) async throws -> Bool {
-        let wanted = Set(journal.entries.filter { $0.outcome == .ok }.map(\.key))
-        let deadline = ContinuousClock.now + options.settleLimit
-        var quietSince: ContinuousClock.Instant?
-        while ContinuousClock.now < deadline {
-            let unroutable = try await observer.waiting(in: FleetBroker.unroutableQueue) ?? 0
-            if unroutable > 0 {
+    /// Waits until every job has ended and has a result, or must wait for ever, or until nothing makes progress any more.
+    private func settle(
+        _ workload: Workload, _ journal: Producers.Journal, _ observer: Observer, _ injections: [InjectionRecord]
+    ) async throws {
+        let losses = Losses(injections, workload, journal.entries)
+        let items = Dictionary(uniqueKeysWithValues: workload.items.map { ($0.key, $0) })
+        let confirmed = Set(journal.entries.filter { $0.outcome == .ok }.map(\.key))
+        var (size, grown) = (0, ContinuousClock.now)
+        // The checker reports what is left.
+        _ = try await awaitNone {
+            if try await observer.waiting(in: FleetBroker.unroutableQueue) ?? 0 > 0 {
                 try await replayUnroutable(observer)
-                quietSince = nil
             }
-            var states = try await observer.states()
-            states["waiting"] = nil
-            let open = states.filter { !Observer.Transition.ends.contains($0.key) }.values.reduce(0, +)
-            let ended = states.values.reduce(0, +) - open
-            let left = try await leftInQueues(observer)
-            if open == 0, left == 0, unroutable == 0, observer.results.keys >= ended {
-                let ledger = try await observer.ledger()
-                let isAtRest = workload.items.allSatisfy { item in
-                    guard let state = ledger[item.key]?.state else { return true }
-                    if Observer.Transition.ends.contains(state) { return observer.results.has(item.key) }
-                    return workload.fate(of: item) { ledger[$0]?.state } == .waits
+            let queued = try await leftInQueues(observer)
+            let ledger = try await observer.ledger()
+            if ledger.count != size { (size, grown) = (ledger.count, .now) }
+            // A job that can have been lost can also be on its way.
+            let isQuiet = .now - grown > Self.quiet
+            let absent = confirmed.subtracting(ledger.keys).filter { !(isQuiet && losses.canHaveLost($0)) }
+            let open = ledger.filter { key, row in
+                guard Observer.Transition.ends.contains(row.state) else {
+                    return items[key].map { item in workload.fate(of: item) { ledger[$0]?.state } } != .waits
                 }
-                if isAtRest, wanted.isSubset(of: ledger.keys) { return true }
-                // Missing jobs are either lost with their queue or still on their way. Wait a while to find out.
-                let since = quietSince ?? .now
-                quietSince = since
-                if isAtRest, hasLostQueue, ContinuousClock.now - since > Self.quiet { return true }
-            } else {
-                quietSince = nil
+                return items[key] != nil && !observer.results.has(key, state: row.state)
+                    && !losses.results.contains(key)
             }
-            progress("all faults have ended: \(ended) jobs done, \(open) left")
-            try await Task.sleep(for: .milliseconds(500))
+            progress("all faults have ended: \(open.count + absent.count) jobs left")
+            return Array(open.keys) + absent + Array(repeating: "a message", count: queued)
         }
-        return false
     }
 
-    /// Jobs that are still missing after this time count as lost with their queue. It is longer than the fleet takes to publish
-    /// the jobs of a lost queue again.
-    private static let quiet: Duration = .seconds(15)
-
-    private var hasLostQueue: Bool { options.possibleFaults.contains(.queueDelete) }
+    /// When no job has entered the ledger for this time, jobs that a fault can have lost count as lost.
+    private static let quiet: Duration = .seconds(10)
 
     /// Messages that were published while the queue was deleted are in `gaia.unroutable`. Publishes them again, as an operator
     /// would.
     private func replayUnroutable(_ observer: Observer) async throws {
         let messages = try await observer.drain(FleetBroker.unroutableQueue).compactMap(\.original)
-        try await AMQPPublisher.publishOnce(messages, observer.amqp, logger: logger)
+        try await AMQPPublisher.publishInsisting(messages, observer.amqp, logger: logger)
     }
 
     /// The messages that stay in the queues. One count is not enough: a repeat of a job that has ended can still be on its way,
     /// and a message that is parked again and again is in no queue for a moment.
     private func stuckInQueues(_ observer: Observer) async throws -> Int {
-        let deadline = ContinuousClock.now + Self.quiet * 2
+        let deadline = ContinuousClock.now + ChaosOptions.patience
         var emptyCounts = 0
         while emptyCounts < 4 {
             let left = try await leftInQueues(observer)
@@ -429,8 +425,7 @@ public struct ChaosRun: Sendable {
 
     private func leftInQueues(_ observer: Observer) async throws -> Int {
         var left = 0
-        let queues = Observer.subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
-        for queue in queues + Observer.subsystems.map(FleetBroker.parkedQueue) {
+        for queue in Observer.jobQueues + Observer.subsystems.map(FleetBroker.parkedQueue) {
             left += try await observer.waiting(in: queue) ?? 0
         }
         return left
@@ -438,16 +433,15 @@ public struct ChaosRun: Sendable {
 }
 
 extension AMQPPublisher {
-    fileprivate static func publishOnce(
-        _ messages: [AMQPMessage], _ amqp: AMQPConfiguration, logger: Logger
-    ) async throws {
+    /// Publishes each message until the broker confirms it.
+    static func publishInsisting(_ messages: [AMQPMessage], _ amqp: AMQPConfiguration, logger: Logger) async throws {
         let publisher = AMQPPublisher(configuration: amqp, logger: logger)
-        let running = Task { try await publisher.run() }
-        let outcomes = await publisher.publish(messages)
-        await publisher.close()
-        try await running.value
-        if let open = outcomes.first(where: { $0 != .confirmed }) {
-            throw ChaosError("an unroutable message could not be published again: \(open)")
+        async let _ = publisher.run()
+        var open = messages
+        try await chaosEventually("the broker to confirm \(messages.count) messages of the harness") {
+            open = zip(open, await publisher.publish(open)).filter { $1 != .confirmed }.map(\.0)
+            return open.isEmpty
         }
+        await publisher.close()
     }
 }

@@ -25,6 +25,19 @@ public struct ChaosSubsystem: Sendable {
         [effect, parent, lock, once, failing, poison] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
     }
 
+    /// The only type of the worker for the harness's own jobs.
+    public var probe: JobDefinition {
+        JobDefinition(ProbeWork.self, retry: Self.retry) { (work: ProbeWork, _: JobContext) -> Void in
+            while let gate = work.gate {
+                let request = CurlRequest(method: "GET", url: "\(target)/gate/\(gate)", timeout: ChaosOptions.patience)
+                if try await curl.perform(request).status == 200 { break }
+                try await Task.sleep(for: .milliseconds(200))
+            }
+            guard let end = work.end else { return }
+            throw JobFailure(end == "discarded" ? .permanent : .unsafe, code: "probe", message: "fails on purpose")
+        }
+    }
+
     private var effect: JobDefinition {
         JobDefinition(EffectWork.self, retry: Self.retry) { (work: EffectWork, context: JobContext) -> Int in
             try await Task.sleep(for: .milliseconds(work.ms))

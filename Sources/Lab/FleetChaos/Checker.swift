@@ -39,6 +39,7 @@ struct Evidence: Sendable {
 /// Checks the records of a run against the guarantees.
 struct Checker: Sendable {
     let evidence: Evidence
+    let losses: Losses
     private let byKey: [String: Workload.Item]
     private let transitions: [String: [Observer.Transition]]
     private let effects: [String: [Effect]]
@@ -48,24 +49,29 @@ struct Checker: Sendable {
 
     init(_ evidence: Evidence) {
         self.evidence = evidence
+        let losses = Losses(evidence.injections, evidence.workload, evidence.journal)
+        self.losses = losses
         byKey = Dictionary(uniqueKeysWithValues: evidence.workload.items.map { ($0.key, $0) })
         transitions = Dictionary(grouping: evidence.transitions, by: \.key)
         effects = Dictionary(grouping: evidence.effects, by: \.key)
-        func children(_ isIncluded: (Observer.LedgerRow) -> Bool) -> Set<String> {
-            let items = evidence.workload.items.filter { item in
-                item.parent.flatMap { evidence.ledger[evidence.workload[$0].key] }.map(isIncluded) ?? false
+        func children(ofParents isIncluded: (String) -> Bool) -> Set<String> {
+            let items = evidence.workload.items.filter {
+                $0.parent.map { isIncluded(evidence.workload[$0].key) } ?? false
             }
             return Set(items.map(\.key))
         }
-        acknowledged = children { $0.state == "succeeded" }.union(
+        acknowledged = children { evidence.ledger[$0]?.state == "succeeded" }.union(
             evidence.journal.filter { $0.outcome == .ok }.map(\.key))
-        possibleChildren = children { $0.token > 0 }
+        possibleChildren = children {
+            evidence.ledger[$0]?.token ?? 0 > 0 || losses.changes(of: $0).contains(where: \.isClaim)
+        }
     }
 
     /// Checks all guarantees. The names are those in docs/reliability.md.
     func violations() -> [Violation] {
         [
-            ("every confirmed job ends", everyJobEnds()), ("a job ends once", endsOnce()),
+            ("no confirmed job is lost", noJobIsLost()), ("every job in the ledger ends", everyJobEnds()),
+            ("a job ends once", endsOnce()),
             ("jobs end in the right state", endsAsItShould()), ("successful jobs had an effect", successMeansEffect()),
             ("repeated effects are explained", repeatsAreExplained()),
             ("unrepeatable jobs run at most once", unrepeatable()),
@@ -75,7 +81,8 @@ struct Checker: Sendable {
             ("each finished job has a result with one id", results()),
             ("repeated results are explained", repeatedResults()), ("only one job per key runs", conflicts()),
             ("good jobs are not discarded", goodJobs()), ("only the leader writes", staleLeaders()),
-            ("lost jobs run again in time", recovery() + sessionRecovery()),
+            ("the fleet recovers by itself", recoveries()), ("lost commits raise an alarm", alarms()),
+            ("a planned switch cancels no job", interruptions()),
             ("memory, descriptors, threads bounded", bounds()),
             ("no process ends unexpectedly", processes()), ("nothing is left in the queues", leftovers()),
             ("transactions do not deadlock", deadlocks()),
@@ -87,7 +94,7 @@ struct Checker: Sendable {
         }
     }
 
-    static let invariants = 24
+    static let invariants = 27
 
     typealias Finding = (text: String, keys: [String])
 
@@ -101,31 +108,25 @@ struct Checker: Sendable {
 
     // MARK: Final states
 
-    /// Whether a confirmed job was lost when its queue was deleted. No worker had claimed it, so it is not in the ledger. This is
-    /// not a violation.
-    private func wasLostWithQueue(_ key: String) -> Bool {
-        // The queues of pull subsystems are not deleted.
-        if byKey[key]?.kind.isPulled == true { return false }
-        guard let first = evidence.journal.first(where: { $0.key == key && $0.outcome == .ok }) else { return false }
-        return evidence.injections.contains { $0.injection.fault == .queueDelete && first.at <= $0.ended }
-            && evidence.ledger[key] == nil
-    }
-
     private func fate(_ key: String) -> Workload.Fate? {
         byKey[key].map { item in evidence.workload.fate(of: item) { evidence.ledger[$0]?.state } }
     }
 
+    private func noJobIsLost() -> [Finding] {
+        let absent = acknowledged.filter { evidence.ledger[$0] == nil && !losses.canHaveLost($0) }
+        return finding(absent) { "\($0) confirmed jobs are not in the ledger" }
+    }
+
+    /// No fault excuses a job from this.
     private func everyJobEnds() -> [Finding] {
-        let open = acknowledged.filter { key in
-            guard let row = evidence.ledger[key] else { return !wasLostWithQueue(key) }
-            return !Observer.Transition.ends.contains(row.state) && fate(key) != .waits
-        }
-        return finding(open) { "\($0) confirmed jobs have not ended" }
+        let open = evidence.ledger.filter { !Observer.Transition.ends.contains($1.state) && fate($0) != .waits }
+        return finding(open.keys) { "\($0) jobs have not ended" }
     }
 
     private func endsOnce() -> [Finding] {
-        // A flawed job does not keep its key. If its enqueue is repeated after a lost answer, that is a new job.
-        let transitions = self.transitions.filter { byKey[$0.key]?.kind != .flawed }
+        // A flawed job does not keep its key. If its enqueue is repeated after a lost answer, that is a new job. Probe jobs are
+        // replayed.
+        let transitions = self.transitions.filter { byKey[$0.key]?.kind != .flawed && !ProbeJobs.isProbe($0.key) }
         let several = transitions.filter { $0.value.filter(\.isEnd).count > 1 }.keys
         let left = transitions.filter { _, lines in zip(lines, lines.dropFirst()).contains { $0.0.isEnd } }.keys
         return finding(several) { "\($0) jobs ended more than once" }
@@ -188,13 +189,15 @@ struct Checker: Sendable {
     private func repeatsAreExplained() -> [Finding] {
         let unexplained = effects.filter { key, effects in
             Dictionary(grouping: effects) { "\($0.step) \($0.token)" }.contains { $0.value.count > 1 }
-                || effects.contains { $0.token > evidence.ledger[key]?.token ?? 0 }
+                || effects.contains { $0.token > evidence.ledger[key]?.token ?? 0 && !losses.hasClaim(of: $0) }
         }.keys
         return finding(unexplained) { "\($0) jobs had two effects for one claim, or an effect without a claim" }
     }
 
     private func unrepeatable() -> [Finding] {
-        let repeated = effects.filter { key, effects in byKey[key]?.kind == .once && effects.count > 1 }.keys
+        let repeated = effects.filter { key, effects in
+            byKey[key]?.kind == .once && effects.count { !losses.hasClaim(of: $0) } > 1
+        }.keys
         return finding(repeated) { "\($0) jobs were repeated although they must not be" }
     }
 
@@ -202,35 +205,42 @@ struct Checker: Sendable {
         let known = possibleChildren.union(evidence.journal.map(\.key))
         let possible = possibleChildren.union(
             evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }.map(\.key))
-        let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known)
+        let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known).filter { !ProbeJobs.isProbe($0) }
         let refused = Set(effects.keys).union(evidence.ledger.keys).intersection(known).subtracting(possible)
         return finding(unknown) { "\($0) jobs were never enqueued" }
             + finding(refused) { "\($0) jobs ran although their enqueue had failed or was rolled back" }
     }
 
     private func conflicts() -> [Finding] {
-        let both = effects.filter { Set($0.value.map(\.nonce)).count > 1 }.keys
+        let both = effects.filter { Set($0.value.filter { !losses.hasClaim(of: $0) }.map(\.nonce)).count > 1 }.keys
         return finding(both) { "for \($0) keys, two different jobs ran" }
     }
 
     // MARK: Claims
 
+    /// All claims of a job in the order of time, also those that were lost.
+    private func claims(of key: String) -> [Observer.Transition] {
+        (losses.changes(of: key) + (transitions[key] ?? [])).filter(\.isClaim).sorted { $0.at < $1.at }
+    }
+
     private func tokensRise() -> [Finding] {
-        let falling = transitions.filter { _, lines in
-            lines.contains { line in
-                guard let old = line.oldToken else { return line.token > 1 }
-                return line.token < old || (line.newState == "running" && line.token != old + 1)
-            }
-        }.keys
+        let falling = Set(transitions.keys).union(losses.changes.map(\.key)).filter { key in
+            let tokens = claims(of: key).map(\.token)
+            return zip(tokens, tokens.dropFirst()).contains { $0 >= $1 }
+                || (transitions[key] ?? []).contains { line in
+                    line.oldToken.map { line.token < $0 || (line.isClaim && line.token == $0) } ?? false
+                }
+        }
         let taken = effects.filter { _, effects in
             let tokens = effects.filter(\.isAccepted).map(\.token)
             return tokens != tokens.sorted()
         }.keys
-        return finding(falling) { "the tokens of \($0) jobs did not rise by one with each claim" }
+        return finding(falling) { "the tokens of \($0) jobs did not rise with each claim" }
             + finding(taken) { "the target accepted a lower token after a higher one for \($0) jobs" }
     }
 
-    /// Each token of a lock belongs to one job, and the target accepts no outdated token.
+    /// Each token of a lock belongs to one claim, and the target accepts no outdated token. A handler asks for its lock after its
+    /// claim, so it must get a higher token than all that were used before that claim.
     private func lockTokens() -> [Finding] {
         var broken: Set<String> = []
         for (_, effects) in Dictionary(grouping: evidence.effects.filter { $0.lock != nil }, by: { $0.lock ?? "" }) {
@@ -239,13 +249,18 @@ struct Checker: Sendable {
             for effect in effects {
                 guard let token = effect.lockToken else { continue }
                 if effect.isAccepted, token < highest { broken.insert(effect.key) }
-                if let owner = owners.updateValue(effect.key, forKey: token), owner != effect.key {
+                let owner = "\(effect.key) \(effect.token)"
+                if owners.updateValue(owner, forKey: token) ?? owner != owner { broken.insert(effect.key) }
+                if token < highest, let claim = claims(of: effect.key).first(where: { $0.token == effect.token }),
+                    effects.contains(where: { $0.lockToken ?? 0 > token && $0.at.inSeconds < claim.at - evidence.epoch }
+                    )
+                {
                     broken.insert(effect.key)
                 }
                 highest = max(highest, token)
             }
         }
-        return finding(broken) { "\($0) jobs used a lock with another job's token or an outdated one" }
+        return finding(broken) { "\($0) jobs used a lock with a token that was issued twice, or is lower than before" }
     }
 
     private func ownersKeepJobs() -> [Finding] {
@@ -254,23 +269,39 @@ struct Checker: Sendable {
         }
     }
 
-    /// How many seconds after another worker's claim an effect can still arrive. A request that was already sent can be late if
-    /// the process is paused or the machine is slow.
+    /// Seconds between a handler's last check for cancellation and the time that it writes into its report.
     private static let overlapMax = 1.0
 
+    /// Another worker can claim a job before the lease has ended, if the first worker's session was lost. When that worker
+    /// notices it depends on speed. Only the end of its lease is certain.
     private func ownersStop() -> [Finding] {
         let late = effects.filter { key, effects in
             let pauses: [Fault] = byKey[key]?.kind.isPulled == true ? [.sessionFreeze] : [.workerFreeze, .workerPause]
-            let frozen = evidence.injections.filter { pauses.contains($0.injection.fault) }
-            let claims = (transitions[key] ?? []).filter { $0.newState == "running" }
+            let claims = claims(of: key)
             return effects.contains { effect in
-                let at = effect.at.inSeconds
-                let isResumed = frozen.contains { $0.began.inSeconds < at && at < $0.ended.inSeconds + 2 }
-                return !isResumed
-                    && claims.contains { $0.token > effect.token && $0.at - evidence.epoch < at - Self.overlapMax }
+                guard let own = claims.first(where: { $0.token == effect.token }),
+                    let next = claims.first(where: { $0.token > effect.token })
+                else { return false }
+                var end = max(next.at, own.leaseEnd ?? 0) - evidence.epoch
+                for record in evidence.injections
+                where own.at - evidence.epoch < record.ended.inSeconds && record.began < effect.at {
+                    // When a process resumes, its handlers race with their cancellation.
+                    if pauses.contains(record.injection.fault),
+                        own.worker.flatMap({ evidence.workerNames[$0] }).map(record.hits) == true
+                    {
+                        return false
+                    }
+                    // The last renewals of the lease were lost too.
+                    if !record.outcome.lostChanges.isEmpty {
+                        end = max(end, (record.ended + ChaosOptions.lease).inSeconds)
+                    }
+                }
+                return effect.at.inSeconds > end + Self.overlapMax
             }
         }.keys
-        return finding(late) { "\($0) jobs kept running after another worker had claimed them" }
+        return finding(late) {
+            "\($0) jobs kept running after their lease had ended and another worker had claimed them"
+        }
     }
 
     /// Uses the order of the records and no clock. A claim can use a path only after the commit that freed it.
@@ -312,13 +343,23 @@ struct Checker: Sendable {
 
     private func results() -> [Finding] {
         let ended = evidence.ledger.filter { byKey[$0.key] != nil && Observer.Transition.ends.contains($0.value.state) }
-        let missing = ended.keys.filter { evidence.results[$0] == nil }
-        let several = evidence.results.filter { $0.value.count > 1 }.keys
-        let wrong = ended.filter { key, row in
-            evidence.results[key].map {
-                $0.keys.contains { $0.split(separator: "/").last?.prefix { $0 != "-" } != row.state[...] }
-            } ?? false
-        }.keys
+        // The outcome of each id. A job whose end was lost can end in another way, or with another id, the second time.
+        var results: [String: [String]] = [:]
+        for (key, ids) in evidence.results where !ProbeJobs.isProbe(key) {
+            var outcomes = ids.keys.map(Observer.Results.outcome)
+            for lost in losses.changes(of: key) where lost.isEnd {
+                let kept = lost.newState == ended[key]?.state ? 1 : 0
+                if outcomes.count(where: { $0 == lost.newState }) > kept,
+                    let index = outcomes.firstIndex(of: lost.newState)
+                {
+                    outcomes.remove(at: index)
+                }
+            }
+            results[key] = outcomes
+        }
+        let missing = ended.keys.filter { results[$0, default: []].isEmpty && !losses.results.contains($0) }
+        let several = results.filter { $0.value.count > 1 }.keys
+        let wrong = ended.filter { key, row in results[key, default: []].contains { $0 != row.state } }.keys
         return finding(missing) { "\($0) jobs ended without a result" }
             + finding(several) { "\($0) jobs have results with different ids" }
             + finding(wrong) { "the results of \($0) jobs differ from the ledger" }
@@ -332,10 +373,12 @@ struct Checker: Sendable {
     private func repeatedResults() -> [Finding] {
         let enqueues = Dictionary(
             grouping: evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }, by: \.key)
-        let losses = evidence.injections.map(\.ended) + evidence.ends.map(\.at)
+        let losses = evidence.injections.map { $0.ended + ($0.outcome.recovery ?? .zero) } + evidence.ends.map(\.at)
         let unexplained = evidence.results.filter { key, ids in
             guard let first = enqueues[key]?.map(\.at).min() else { return false }
-            let explained = (enqueues[key]?.count ?? 0) + Self.repeatsPerLoss * losses.count { $0 >= first }
+            // On a slow machine, a worker can lose its lease without a fault.
+            let leases = Set((transitions[key] ?? []).compactMap(\.leaseEnd)).count
+            let explained = (enqueues[key]?.count ?? 0) + Self.repeatsPerLoss * (losses.count { $0 >= first } + leases)
             return ids.values.max() ?? 0 > explained
         }.keys
         return finding(unexplained) { "the results of \($0) jobs were repeated without a cause" }
@@ -392,30 +435,25 @@ struct Checker: Sendable {
         }
     }
 
-    private func recovery() -> [Finding] {
-        let limit = (ChaosOptions.lease + ChaosOptions.grace + ChaosOptions.poll).inSeconds + 2
-        let slow = rescueSeconds.filter { $0 > limit }
-        return slow.isEmpty
-            ? [] : [("\(slow.count) jobs of a killed worker were claimed again only after more than \(limit) s", [])]
+    private func recoveries() -> [Finding] {
+        evidence.injections.flatMap { record in
+            finding(record.outcome.stuck) { "\($0) jobs were stuck because of \(record.injection.fault.rawValue)" }
+        }
     }
 
-    /// The jobs of a killed session must be offered again within two leases. A fault near that time can delay the leader, unless
-    /// it only affects a worker or a session.
-    private func sessionRecovery() -> [Finding] {
-        let limit = ChaosOptions.lease * 2
-        let others = evidence.injections.filter { ![.worker, .session].contains($0.injection.fault.target) }
-        let kills = evidence.injections.filter { kill in
-            kill.injection.fault == .sessionKill
-                && !others.contains { $0.began < kill.ended + limit && $0.ended > kill.began - limit }
+    /// The alarm must not name a later time than ``FaultOutcome/lostSince``.
+    private func alarms() -> [Finding] {
+        evidence.injections.compactMap { record -> Finding? in
+            guard let lost = record.outcome.lostSince else { return nil }
+            let fault = record.injection.fault.rawValue
+            guard let since = record.outcome.alarmSince else { return ("\(fault) raised no alarm", []) }
+            return since > lost
+                ? ("the alarm after \(fault) names a time \(Seconds.text(since - lost)) too late", []) : nil
         }
-        let slow = transitions.filter { _, lines in
-            kills.contains { kill in
-                let due = evidence.epoch + (kill.ended + limit).inSeconds
-                guard let last = lines.last(where: { $0.at <= due }), last.newState == "running" else { return false }
-                return last.worker.flatMap { evidence.workerNames[$0] }.map(kill.hits) ?? false
-            }
-        }.keys
-        return finding(slow) { "\($0) jobs still belonged to a killed session after \(limit)" }
+    }
+
+    private func interruptions() -> [Finding] {
+        finding(evidence.injections.flatMap(\.outcome.interrupted)) { "\($0) running jobs did not survive the switch" }
     }
 
     private func bounds() -> [Finding] {

@@ -18,7 +18,7 @@ enum EffectReport {
 
     enum Header {
         static let key = "Idempotency-Key", token = "X-Token", attempt = "X-Attempt", step = "X-Step", nonce = "X-Nonce"
-        static let process = "X-Process", lock = "X-Lock", lockToken = "X-Lock-Token"
+        static let process = "X-Process", lock = "X-Lock", lockToken = "X-Lock-Token", sent = "X-Sent"
     }
 
     /// - Parameter key: the job's idempotency key.
@@ -28,13 +28,17 @@ enum EffectReport {
         [
             (Header.key, Workload.key(ofWireKey: key)), (Header.token, "\(token)"), (Header.attempt, "\(attempt)"),
             (Header.step, step.rawValue), (Header.nonce, nonce), (Header.process, "\(getpid())"),
+            (Header.sent, "\(uptime)"),
         ]
     }
+
+    /// Nanoseconds of the machine's monotonic clock, which all its processes share.
+    static var uptime: UInt64 { NIODeadline.now().uptimeNanoseconds }
 }
 
 /// One request that the target received.
 struct Effect: Sendable {
-    /// Since the start of the run.
+    /// When it was sent, since the start of the run. On a slow machine it arrives much later.
     let at: Duration
     let key: String
     let step: EffectReport.Step
@@ -56,6 +60,7 @@ final class EffectTarget: Sendable {
         var effects: [Effect] = []
         var tokens: [String: Int64] = [:]
         var lockTokens: [String: Int64] = [:]
+        var closedGates: Set<String> = []
     }
 
     private let state = Mutex(State())
@@ -66,6 +71,11 @@ final class EffectTarget: Sendable {
     var effects: [Effect] { state.withLock { $0.effects } }
     var count: Int { state.withLock { $0.effects.count } }
 
+    /// See ``ProbeJobs``.
+    func setGate(_ name: String, isClosed: Bool) {
+        state.withLock { if isClosed { $0.closedGates.insert(name) } else { $0.closedGates.remove(name) } }
+    }
+
     /// Serves until its task is cancelled.
     ///
     /// - Parameter onReady: called with the port when the server listens.
@@ -74,6 +84,10 @@ final class EffectTarget: Sendable {
         logger.logLevel = .critical
         let router = Router()
         router.post("effect") { [self] request, _ in take(request.headers) }
+        router.get("gate/:name") { [self] _, context -> HTTPResponse.Status in
+            let name = try context.parameters.require("name")
+            return state.withLock { $0.closedGates.contains(name) } ? .conflict : .ok
+        }
         let application = Application(
             router: router,
             configuration: ApplicationConfiguration(address: .hostname("127.0.0.1", port: 0), backlog: 2_048),
@@ -85,8 +99,10 @@ final class EffectTarget: Sendable {
         func text(_ name: String) -> String? { HTTPField.Name(name).flatMap { headers[$0] } }
         guard let key = text(EffectReport.Header.key),
             let token = text(EffectReport.Header.token).flatMap({ Int64($0) }),
-            let step = text(EffectReport.Header.step).flatMap({ EffectReport.Step(rawValue: $0) })
+            let step = text(EffectReport.Header.step).flatMap({ EffectReport.Step(rawValue: $0) }),
+            let sent = text(EffectReport.Header.sent).flatMap({ Int64($0) })
         else { return .badRequest }
+        let at = clock.now - .nanoseconds(Int64(EffectReport.uptime) - sent)
         let lock = text(EffectReport.Header.lock)
         let lockToken = text(EffectReport.Header.lockToken).flatMap { Int64($0) }
         let isAccepted = state.withLock { state in
@@ -98,7 +114,7 @@ final class EffectTarget: Sendable {
             if isAccepted { state.tokens[key] = token }
             state.effects.append(
                 Effect(
-                    at: clock.now, key: key, step: step, token: token,
+                    at: at, key: key, step: step, token: token,
                     attempt: text(EffectReport.Header.attempt).flatMap { Int($0) } ?? 0,
                     nonce: text(EffectReport.Header.nonce) ?? "",
                     process: text(EffectReport.Header.process).flatMap { Int($0) } ?? 0, lock: lock,

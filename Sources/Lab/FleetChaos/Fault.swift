@@ -13,6 +13,8 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
     case leaderKill = "leader-kill"
     /// Pauses the leading dispatcher until another one leads, and a while longer.
     case leaderFreeze = "leader-freeze"
+    /// Cuts the leading dispatcher off from the broker, but not from the database, until another one does its work.
+    case leaderCut = "leader-cut"
     /// Stops a dispatcher (SIGTERM).
     case dispatcherDrain = "dispatcher-drain"
     /// A worker cannot write its log, because the disk is full.
@@ -40,6 +42,8 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
     case consumerTimeout = "consumer-timeout"
     /// The queue of jobs is deleted with its messages.
     case queueDelete = "queue-delete"
+    /// Kills the broker and starts it with an empty disk.
+    case brokerDiskLost = "broker-disk-lost"
 
     // A broker of several nodes.
     case nodeKill = "node-kill"
@@ -65,6 +69,14 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
     case databaseDiskFull = "database-disk-full"
     /// Pauses all processes of the server. Connections stay open, but nothing answers.
     case databaseStop = "database-stop"
+    /// Stops the fleet and restores the database from a dump that is some seconds old.
+    case databaseRestore = "database-restore"
+    /// Kills the database and promotes an asynchronous standby that lacks the last commits.
+    case databaseFailover = "database-failover"
+    /// Stops the database and promotes a synchronous standby.
+    case databaseSwitch = "database-switch"
+    /// An application calls the fleet's SQL functions and does not commit.
+    case openTransaction = "open-transaction"
 
     // The network between one process and its servers.
     /// Blocks one direction. The data arrive later, as when TCP repeats lost packets.
@@ -99,25 +111,29 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
         case .workerKill, .workerPause, .workerFreeze, .workerDrain, .workerDiskFull, .workerClock, .databaseMute,
             .livenessReset:
             .worker
-        case .leaderKill, .leaderFreeze: .leader
+        case .leaderKill, .leaderFreeze, .leaderCut: .leader
         case .webKill: .web
         case .sessionKill, .sessionFreeze: .session
         case .dispatcherDrain: .dispatcher
         case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete,
-            .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
+            .brokerDiskLost, .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
             .broker
         case .databaseRestart, .databaseCrash, .commitCut, .databaseLock, .commitDelay, .connectionsFull,
-            .databaseDiskFull, .databaseStop:
+            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction:
             .database
         case .linkMute, .linkReset, .linkDelay: .process
         }
     }
 
+    /// Whether no other fault can be active at the same time. A restore stops all processes, so others would have no target.
+    var isExclusive: Bool { self == .databaseRestore }
+
     /// Whether it needs a broker of several nodes (true) or of one node (false); nil if both are possible.
     var needsCluster: Bool? {
         switch self {
         case .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss: true
-        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete:
+        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete,
+            .brokerDiskLost:
             false
         default: nil
         }
@@ -128,8 +144,10 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
         let isBrisk = pace == .brisk
         return switch self {
         case .workerKill, .workerDrain, .leaderKill, .dispatcherDrain, .brokerRestart, .brokerKill, .queueDelete,
-            .databaseRestart, .databaseCrash, .linkReset, .commitCut, .databaseDiskFull, .webKill, .sessionKill:
+            .databaseRestart, .databaseCrash, .linkReset, .commitCut, .databaseDiskFull, .webKill, .sessionKill,
+            .leaderCut, .brokerDiskLost, .databaseSwitch:
             0...0
+        case .databaseRestore, .databaseFailover, .openTransaction: isBrisk ? 1_000...3_000 : 8_000...30_000
         case .nodeKill, .majorityLoss: 500...2_000
         case .workerPause: 300...(isBrisk ? 1_500 : 3_000)
         case .workerFreeze, .sessionFreeze: isBrisk ? 6_000...7_000 : 6_000...12_000
@@ -159,6 +177,8 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
         case .nodePartition, .nodeFreeze: 6
         case .databaseRestart, .databaseCrash, .databaseDiskFull, .connectionsFull: 4
         case .workerDiskFull, .workerClock: 3
+        case .leaderCut, .openTransaction: 10
+        case .brokerDiskLost, .databaseRestore, .databaseFailover, .databaseSwitch: 20
         // No other fault must disturb the measured time until another worker claims its jobs.
         case .workerKill: 4
         case .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout: 4

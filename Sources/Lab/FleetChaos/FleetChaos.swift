@@ -16,6 +16,8 @@
 ///                                                  └─▶ ChaosReport: violations with seed and timelines
 /// ```
 ///
+/// Some faults lose confirmed data. ``Losses`` has what exactly they lost, and only that is excused.
+///
 /// The checks share no code with the fleet. The target is an HTTP server that records requests, database triggers record state
 /// changes, and the checker reads these records and those of the producers. If a fault cannot be injected, the run ends with an
 /// error, because a run without its faults proves nothing.

@@ -7,12 +7,43 @@ import Glibc
 import PostgresClient
 import Synchronization
 
+/// What the harness saw of a fault.
+struct FaultOutcome: Sendable {
+    /// The job queues that lost their messages.
+    enum LostMessages: Sendable { case none, ofSwiftWorkers, all }
+
+    /// Evidence that it happened, such as the process that was killed.
+    var evidence: String
+    /// When the fault ended, if the harness waited for the recovery after that.
+    var ended: Duration?
+    /// How long the fleet took to recover; nil if it did not, or if the harness did not wait for it.
+    var recovery: Duration?
+    /// The jobs that the harness waited for in vain.
+    var stuck: [String]
+    /// The running jobs that had to survive the fault and did not.
+    var interrupted: [String] = []
+    var lostMessages = LostMessages.none
+    /// The jobs whose results can have been lost with a queue.
+    var lostResults: Set<String> = []
+    /// The changes of jobs that were committed and then lost.
+    var lostChanges: [Observer.Transition] = []
+    /// All commits after this time were lost, in seconds since 1970.
+    var lostSince: Double?
+    /// Since when commits may be lost, according to the fleet's alarm; nil without an alarm.
+    var alarmSince: Double?
+
+    init(_ evidence: String, ended: Duration? = nil, recovery: Duration? = nil, stuck: [String] = []) {
+        (self.evidence, self.ended, self.recovery, self.stuck) = (evidence, ended, recovery, stuck)
+    }
+}
+
 /// The record of an injected fault.
 struct InjectionRecord: Sendable {
     let injection: Injection
     let began, ended: Duration
-    /// Evidence that it happened, such as the process that was killed.
-    let evidence: String
+    var outcome: FaultOutcome
+
+    var evidence: String { outcome.evidence }
 
     /// Whether the fault affected this process or its link to one of the servers.
     func hits(_ process: String) -> Bool {
@@ -20,6 +51,8 @@ struct InjectionRecord: Sendable {
         case .workerKill, .workerPause, .workerFreeze, .sessionKill, .sessionFreeze: evidence.hasPrefix("\(process) ")
         case .linkMute, .linkReset, .linkDelay, .databaseMute, .livenessReset:
             evidence.contains("between \(process.prefix { $0 != "." }) and ")
+        // The ledger forgets that the worker finished its jobs, or stopped in order.
+        case .databaseRestore, .databaseFailover: true
         default: false
         }
     }
@@ -28,6 +61,16 @@ struct InjectionRecord: Sendable {
 /// Injects the faults of a schedule. Each injection returns evidence that it happened. If a fault cannot be injected, the run
 /// ends, because a run without its faults proves nothing.
 final class Injector: Sendable {
+    /// Records that were read before a fault destroyed them.
+    struct Saved {
+        var deadLetters: [DeadLetter] = []
+        var staleWrites: [Observer.StaleWrite] = []
+        var deadlocks = 0
+        var lostResults: Set<String> = []
+    }
+
+    let saved = Mutex(Saved())
+    let target: EffectTarget
     let stack: Stack
     let fleet: Supervisors
     let observer: Observer
@@ -38,11 +81,13 @@ final class Injector: Sendable {
     let onInjection: @Sendable (String) -> Void
     private let records = Mutex<[InjectionRecord]>([])
     private let late = Mutex(Duration.zero)
+    private let failure = Mutex<(any Error)?>(nil)
 
     init(
-        stack: Stack, fleet: Supervisors, observer: Observer, clock: RunClock,
+        stack: Stack, fleet: Supervisors, observer: Observer, clock: RunClock, target: EffectTarget,
         walVolume: SmallVolume?, clockLibrary: String?, onInjection: @escaping @Sendable (String) -> Void
     ) {
+        self.target = target
         self.stack = stack
         self.fleet = fleet
         self.observer = observer
@@ -55,23 +100,43 @@ final class Injector: Sendable {
     var count: Int { records.withLock { $0.count } }
     var done: [InjectionRecord] { records.withLock { $0.sorted { $0.began < $1.began } } }
 
-    /// The longest delay of an injection so far, because its part had not recovered.
+    /// How long the schedule has stood still so far, because faults took longer than planned.
     var delay: Duration { late.withLock { $0 } }
 
-    /// Runs each injection at its time, or when its part has recovered. If cancelled, it finishes the current injections, so that
-    /// nothing stays broken, and returns.
+    /// Runs each injection at its time. If cancelled, it finishes the current injections, so that nothing stays broken, and returns.
     func run(_ plan: ChaosPlan) async throws {
-        try await withThrowingTaskGroup(of: Void.self) { group in
-            for injections in Dictionary(grouping: plan.injections, by: \.part.group).values {
-                group.addTask { [self] in
-                    for injection in injections {
-                        do { try await Task.sleep(until: clock.instant(.milliseconds(injection.at))) } catch { return }
-                        // A separate task, so that it is not cancelled with this one.
-                        try await Task { try await carryOut(injection) }.value
-                    }
-                }
+        var tasks: [Task<Void, Never>] = []
+        for injection in plan.injections {
+            guard await awaitTurn(of: injection, in: plan) else { break }
+            // A separate task, so that it is not cancelled with this one.
+            tasks.append(
+                Task {
+                    do { try await carryOut(injection) } catch { failure.withLock { $0 = $0 ?? error } }
+                })
+        }
+        for task in tasks { await task.value }
+        if let error = failure.withLock({ $0 }) { throw error }
+    }
+
+    /// The schedule stands still until the faults that it has before this one are over. So a slow machine overlaps no faults that
+    /// the schedule keeps apart. It stands still a second early, because the producers do too, and the fault must hit running jobs.
+    ///
+    /// - Returns: false if the run injects no more faults.
+    private func awaitTurn(of injection: Injection, in plan: ChaosPlan) async -> Bool {
+        let at = Duration.milliseconds(injection.at)
+        let earlier = Set(plan.injections.filter { $0.end <= injection.at }.map(\.number))
+        var hasFailed: Bool { failure.withLock { $0 != nil } }
+        do {
+            try await Task.sleep(until: clock.instant(at - .seconds(1) + delay))
+            let (since, before) = (clock.now, delay)
+            while !hasFailed, !earlier.isSubset(of: records.withLock { $0.map(\.injection.number) }) {
+                try await Task.sleep(for: .milliseconds(20))
+                late.withLock { $0 = before + clock.now - since }
             }
-            for try await _ in group {}
+            try await Task.sleep(until: clock.instant(at + delay))
+            return !hasFailed
+        } catch {
+            return false
         }
     }
 
@@ -80,13 +145,16 @@ final class Injector: Sendable {
         if injection.part == .database { await observer.dropCutConnections() }
         onInjection(injection.fault.rawValue)
         let began = clock.now
-        late.withLock { $0 = max($0, began - .milliseconds(injection.at)) }
-        let evidence: String
-        do { evidence = try await perform(injection) } catch {
+        let probes = ProbeJobs(injection, observer, target)
+        defer { probes.openGate() }
+        let outcome: FaultOutcome
+        do { outcome = try await perform(injection, probes) } catch {
             throw ChaosError("cannot inject fault \(injection.line): \(error)")
         }
         records.withLock {
-            $0.append(InjectionRecord(injection: injection, began: began, ended: clock.now, evidence: evidence))
+            $0.append(
+                InjectionRecord(injection: injection, began: began, ended: outcome.ended ?? clock.now, outcome: outcome)
+            )
         }
     }
 
@@ -98,7 +166,7 @@ final class Injector: Sendable {
             // Checked twice, since a quorum queue that has just started still counts its old consumers and has no leader yet.
             for _ in 1...2 {
                 try await chaosEventually(
-                    "workers to consume jobs again", within: .seconds(120), every: .milliseconds(200)
+                    "workers to consume jobs again", every: .milliseconds(200)
                 ) { await observer.consumers(of: queue) > 0 }
                 try await Task.sleep(for: .seconds(2))
             }
@@ -107,27 +175,39 @@ final class Injector: Sendable {
         }
     }
 
-    private func perform(_ injection: Injection) async throws -> String {
+    private func perform(_ injection: Injection, _ probes: ProbeJobs) async throws -> FaultOutcome {
         let length = Duration.milliseconds(injection.milliseconds)
-        return switch injection.fault {
-        case .workerKill, .webKill: try await kill(supervisor(injection.part))
-        case .sessionKill: try await kill(busySession(injection.part))
-        case .sessionFreeze: try await freeze(busySession(injection.part), for: length)
-        case .workerPause, .workerFreeze: try await freeze(supervisor(injection.part), for: length)
-        case .workerDrain, .dispatcherDrain: try await drain(supervisor(injection.part))
-        case .leaderKill: try await killLeader()
-        case .leaderFreeze: try await freezeLeader(for: length)
-        case .workerDiskFull: try await fillLog(of: supervisor(injection.part), for: length)
-        case .workerClock: try await shiftClock(of: supervisor(injection.part), injection, for: length)
-        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused, .consumerTimeout, .queueDelete:
-            try await injectBrokerFault(injection.fault, for: length)
-        case .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss: try await injectClusterFault(injection, for: length)
+        let isEven = injection.choice.isMultiple(of: 2)
+        let evidence: String
+        switch injection.fault {
+        case .workerKill, .webKill: evidence = try await kill(supervisor(injection.part))
+        case .sessionKill: evidence = try await kill(busySession(injection.part))
+        case .sessionFreeze: evidence = try await freeze(busySession(injection.part), for: length)
+        case .workerPause, .workerFreeze: evidence = try await freeze(supervisor(injection.part), for: length)
+        case .workerDrain, .dispatcherDrain: evidence = try await drain(supervisor(injection.part))
+        case .leaderKill: evidence = try await killLeader()
+        case .leaderFreeze: evidence = try await freezeLeader(for: length)
+        case .workerDiskFull: evidence = try await fillLog(of: supervisor(injection.part), for: length)
+        case .workerClock: evidence = try await shiftClock(of: supervisor(injection.part), injection, for: length)
+        case .brokerRestart, .brokerKill, .brokerFreeze, .memoryAlarm, .loginRefused:
+            evidence = try await injectBrokerFault(injection.fault, for: length)
+        case .consumerTimeout: evidence = try await shortenConsumerTimeout(probes, for: length)
+        case .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
+            evidence = try await injectClusterFault(injection, for: length)
         case .databaseRestart, .databaseCrash, .commitCut, .databaseLock, .commitDelay, .connectionsFull,
             .databaseDiskFull, .databaseStop:
-            try await injectDatabaseFault(injection.fault, for: length)
+            evidence = try await injectDatabaseFault(injection.fault, for: length)
         case .linkMute, .linkReset, .linkDelay, .databaseMute, .livenessReset:
-            try await injectLinkFault(supervisor(injection.part), injection, for: length)
+            evidence = try await injectLinkFault(supervisor(injection.part), injection, for: length)
+        case .queueDelete: return try await deleteQueue()
+        case .brokerDiskLost: return try await loseBrokerDisk(probes)
+        case .databaseRestore: return try await restoreBackup(probes, purging: isEven, for: length)
+        case .databaseFailover: return try await failOver(probes, for: length)
+        case .databaseSwitch: return try await switchOver(probes)
+        case .leaderCut: return try await cutLeader(probes, silently: isEven)
+        case .openTransaction: return try await leaveTransactionsOpen(probes, committing: isEven, for: length)
         }
+        return FaultOutcome(evidence)
     }
 
     // MARK: Processes
@@ -157,7 +237,7 @@ final class Injector: Sendable {
 
     private func kill(_ supervisor: Supervisor) async throws -> String {
         let process = supervisor.processName(try await supervisor.signal(SIGKILL, isEnd: true))
-        try await chaosEventually("\(process) to end", within: .seconds(10), every: .milliseconds(5)) {
+        try await chaosEventually("\(process) to end", every: .milliseconds(5)) {
             supervisor.ends.contains { $0.process == process }
         }
         return "\(process) killed"
@@ -165,7 +245,7 @@ final class Injector: Sendable {
 
     private func drain(_ supervisor: Supervisor) async throws -> String {
         let process = supervisor.processName(try await supervisor.signal(SIGTERM, isEnd: true))
-        try await chaosEventually("\(process) to drain", within: .seconds(90)) {
+        try await chaosEventually("\(process) to drain") {
             supervisor.ends.contains { $0.process == process }
         }
         let end = supervisor.ends.first { $0.process == process }
@@ -179,9 +259,9 @@ final class Injector: Sendable {
         return "\(process) stopped for \(length.milliseconds) ms"
     }
 
-    private func leader() async throws -> Supervisor {
+    func leader() async throws -> Supervisor {
         var found: Supervisor?
-        try await chaosEventually("a dispatcher to lead", within: .seconds(60)) {
+        try await chaosEventually("a dispatcher to lead") {
             // The database can be unavailable at this moment.
             let name = try? await observer.leader()
             found = fleet.dispatchers.first { $0.process == name && $0.processID != nil }
@@ -213,7 +293,7 @@ final class Injector: Sendable {
     private func nextLeader(after name: String) async throws -> String {
         let began = clock.now
         var next = ""
-        try await chaosEventually("a leader other than \(name)", within: .seconds(60), every: .milliseconds(10)) {
+        try await chaosEventually("a leader other than \(name)", every: .milliseconds(10)) {
             guard let leader = try? await observer.leader(), !leader.hasPrefix(name) else { return false }
             next = leader
             return true
@@ -243,7 +323,7 @@ final class Injector: Sendable {
             Supervisor.LaunchOptions(environment: [
                 "LD_PRELOAD": clockLibrary, "GAIA_CLOCK_SHIFT_SECONDS": shift,
             ]))
-        try await chaosEventually("libClockShift.so to be loaded in \(supervisor.name)", within: .seconds(20)) {
+        try await chaosEventually("libClockShift.so to be loaded in \(supervisor.name)") {
             guard let id = supervisor.processID else { return false }
             return ProcessStatus.read("/proc/\(id)/maps")?.contains("libClockShift") ?? false
         }
@@ -261,7 +341,7 @@ final class Injector: Sendable {
         let isBroker = injection.choice.isMultiple(of: 2) && ![.databaseMute, .livenessReset].contains(injection.fault)
         let links = isBroker ? supervisor.brokerLinks : [supervisor.databaseLink]
         let name = "\(supervisor.name) and \(isBroker ? "broker" : "database")"
-        try await chaosEventually("a connection between \(name)", within: .seconds(60)) {
+        try await chaosEventually("a connection between \(name)") {
             links.reduce(0) { $0 + $1.connections } > 0
         }
         switch injection.fault {

@@ -28,6 +28,8 @@ final class LiveProbe: Sendable {
     private let ports: [Int]
     private let token: String
     private let record: Mutex<Record>
+    /// The gaps that a lost stream explains.
+    private let excusedGaps = Atomic(0)
     private let clients = Mutex<[LiveClient]>([])
 
     init(ports: [Int], token: String) {
@@ -44,7 +46,7 @@ final class LiveProbe: Sendable {
             }
         }
         clients.withLock { $0 = started }
-        try await chaosEventually("the clients of live events to subscribe", within: .seconds(60)) {
+        try await chaosEventually("the clients of live events to subscribe") {
             started.allSatisfy(\.state.isSubscribed)
         }
     }
@@ -63,6 +65,17 @@ final class LiveProbe: Sendable {
         }
     }
 
+    /// The stream was lost. Waits until all clients get events again. The events and gaps up to then are not checked.
+    ///
+    /// - Parameter before: the result of ``settle(within:)`` before the loss.
+    func excuseLoss(after before: Record, within limit: Duration) async throws {
+        let after = try await settle(within: limit)
+        guard let last = after.confirmed.last, after.received.allSatisfy({ $0.contains(last) }) else { return }
+        let unchecked = Set(after.confirmed).subtracting(before.confirmed)
+        record.withLock { $0.confirmed.removeAll(where: unchecked.contains) }
+        excusedGaps.add(after.gaps - before.gaps, ordering: .relaxed)
+    }
+
     /// Waits until all clients have an event that was published after this call.
     func settle(within limit: Duration) async throws -> Record {
         let (count, end) = (record.withLock(\.confirmed.count) + 2, ContinuousClock.now + limit)
@@ -70,7 +83,7 @@ final class LiveProbe: Sendable {
             var seen = record.withLock { $0 }
             // If the broker confirms nothing any more, the clients miss this number.
             seen.confirmed = Array((seen.confirmed + [.max]).prefix(count))
-            seen.gaps = clients.withLock { $0 }.reduce(0) { $0 + $1.state.gaps }
+            seen.gaps = clients.withLock { $0 }.reduce(0) { $0 + $1.state.gaps } - excusedGaps.load(ordering: .relaxed)
             if .now > end || seen.received.allSatisfy({ $0.contains(seen.confirmed.last ?? 0) }) { return seen }
             try await Task.sleep(for: .milliseconds(100))
         }

@@ -14,10 +14,20 @@ struct Observer: Sendable {
     let logger: Logger
     let results = Results()
 
-    static let subsystems = [ChaosSubsystem.name] + ChaosSession.subsystems
+    static let subsystems = [ChaosSubsystem.name, ProbeJobs.subsystem] + ChaosSession.subsystems
+    static let jobQueues = subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
     static let poolSize = 4
     static let applicationName = "chaos observer"
     static let resultsQueue = "chaos.results"
+
+    /// The harness's own connections have time limits that a slow machine does not reach.
+    static func configuration(_ url: String) throws -> PostgresConfiguration {
+        var database = try PostgresConfiguration(url: url)
+        (database.applicationName, database.poolSize) = (applicationName, poolSize)
+        (database.statementTimeout, database.lockTimeout) = (ChaosOptions.patience, ChaosOptions.patience)
+        database.backoff.max = .seconds(1)
+        return database
+    }
 
     /// One recorded change of a job.
     struct Transition: Sendable {
@@ -32,7 +42,12 @@ struct Observer: Sendable {
         let epoch: Int32?
         let isStolen: Bool
         let application: String
+        /// When the last lease of this epoch ended, if the epoch has ended.
+        var leaseEnd: Double?
 
+        /// The same in a copy of the database.
+        var identity: String { "\(at) \(key) \(newState) \(token)" }
+        var isClaim: Bool { newState == "running" }
         var isEnd: Bool { Self.ends.contains(newState) }
         static let ends: Set<String> = ["succeeded", "discarded", "cancelled", "indeterminate"]
     }
@@ -54,6 +69,15 @@ struct Observer: Sendable {
         var keys: Int { seen.withLock { $0.count } }
         func has(_ key: String) -> Bool { seen.withLock { $0[key] != nil } }
 
+        func has(_ key: String, state: String) -> Bool {
+            seen.withLock { $0[key]?.keys.contains { Self.outcome(of: $0) == state } ?? false }
+        }
+
+        /// The last part of an id is the outcome, for some outcomes with a time after it.
+        static func outcome(of id: String) -> String {
+            String(id.split(separator: "/").last?.prefix { $0 != "-" } ?? "")
+        }
+
         func add(_ batch: [AMQPDelivery]) {
             seen.withLock { seen in
                 for delivery in batch {
@@ -68,11 +92,19 @@ struct Observer: Sendable {
 
     // MARK: Results
 
+    /// The queue of results, and the exchange that it is bound to.
+    static var ownTopology: AMQPTopology {
+        var topology = FleetBroker.topology(subsystems: [])
+        topology.exchanges.removeAll { $0.name != FleetBroker.resultsExchange }
+        topology.queues = [AMQPQueue(name: resultsQueue, arguments: ["x-queue-type": .string("quorum")])]
+        topology.bindings = [AMQPBinding(queue: resultsQueue, exchange: FleetBroker.resultsExchange, routingKey: "#")]
+        return topology
+    }
+
     static var topology: AMQPTopology {
         var topology = FleetBroker.topology(subsystems: subsystems)
-        topology.queues.append(AMQPQueue(name: resultsQueue, arguments: ["x-queue-type": .string("quorum")]))
-        topology.bindings.append(
-            AMQPBinding(queue: resultsQueue, exchange: FleetBroker.resultsExchange, routingKey: "#"))
+        topology.queues += ownTopology.queues
+        topology.bindings += ownTopology.bindings
         return topology
     }
 
@@ -80,7 +112,7 @@ struct Observer: Sendable {
     func consumer() -> AMQPConsumer {
         AMQPConsumer(
             configuration: amqp, subscriptions: [AMQPSubscription(queue: Self.resultsQueue, prefetch: 1_000)],
-            topology: Self.topology, logger: logger)
+            topology: Self.ownTopology, logger: logger)
     }
 
     func read(_ consumer: AMQPConsumer) async {
@@ -98,15 +130,33 @@ struct Observer: Sendable {
         try await ask("select extract(epoch from clock_timestamp())::float8").single().get(0)
     }
 
-    /// The number of jobs in each state. Those that wait for other jobs count as `waiting`.
-    func states() async throws -> [String: Int] {
-        var counts: [String: Int] = [:]
-        let sql =
-            "select case when not_before = gaia.never() then 'waiting' else state end, count(*) from gaia.job group by 1"
-        for row in try await ask(sql) {
-            counts[try row.get(0)] = Int(try row.get(1, as: Int64.self))
+    func endedJobs() async throws -> Set<String> {
+        Set(
+            try await insist("select key from gaia.job where finished_at is not null").map {
+                Workload.key(ofWireKey: try $0.get(0))
+            })
+    }
+
+    /// The state and token of each job that needs a message or a worker to go on.
+    func activeJobs() async throws -> [String: String] {
+        var jobs: [String: String] = [:]
+        for row in try await insist("select key, state || token from gaia.job where state in ('queued', 'running')") {
+            jobs[Workload.key(ofWireKey: try row.get(0))] = try row.get(1, as: String.self)
         }
-        return counts
+        return jobs
+    }
+
+    /// The fleet's records of a database that went back in time, in seconds since 1970.
+    func alarms() async throws -> [(noticed: Double, lostSince: Double)] {
+        guard try await insist("select to_regclass('gaia.timeline') is not null").single().get(0, as: Bool.self) else {
+            return []
+        }
+        return try await insist(
+            """
+            select extract(epoch from noticed_at)::float8, extract(epoch from lost_since)::float8
+            from gaia.timeline where lost_since is not null order by noticed_at
+            """
+        ).map { (try $0.get(0), try $0.get(1)) }
     }
 
     func leader() async throws -> String? {
@@ -121,7 +171,7 @@ struct Observer: Sendable {
 
     func ledger() async throws -> [String: LedgerRow] {
         var rows: [String: LedgerRow] = [:]
-        for row in try await ask("select key, state, token, attempt, crashes::int4, errors::text from gaia.job") {
+        for row in try await insist("select key, state, token, attempt, crashes::int4, errors::text from gaia.job") {
             rows[Workload.key(ofWireKey: try row.get(0))] = LedgerRow(
                 state: try row.get(1), token: try row.get(2), attempt: Int(try row.get(3, as: Int32.self)),
                 crashes: Int(try row.get(4, as: Int32.self)), errors: try row.get(5))
@@ -130,39 +180,39 @@ struct Observer: Sendable {
     }
 
     func transitions() async throws -> [Transition] {
-        try await ask(
+        try await insist(
             """
             select extract(epoch from at)::float8, key, old_state, new_state, new_token, old_token, worker, epoch, stolen,
-                application
-            from chaos.transition order by number
+                application, extract(epoch from lease_until)::float8
+            from chaos.transition left join chaos.epoch using (worker, epoch) order by number
             """
         ).map { row in
             Transition(
                 at: try row.get(0), key: Workload.key(ofWireKey: try row.get(1)), oldState: try row.get(2),
                 newState: try row.get(3),
                 token: try row.get(4), oldToken: try row.get(5), worker: try row.get(6), epoch: try row.get(7),
-                isStolen: try row.get(8), application: try row.get(9))
+                isStolen: try row.get(8), application: try row.get(9), leaseEnd: try row.get(10))
         }
     }
 
     /// The worker's name by its id in `gaia.worker`.
     func workerNames() async throws -> [Int64: String] {
         var names: [Int64: String] = [:]
-        for row in try await ask("select worker, name from chaos.worker_name") {
+        for row in try await insist("select worker, name from chaos.worker_name") {
             names[try row.get(0)] = try row.get(1)
         }
         return names
     }
 
     func staleWrites() async throws -> [StaleWrite] {
-        try await ask("select what, application, leader from chaos.stale_write").map {
+        try await insist("select what, application, leader from chaos.stale_write").map {
             StaleWrite(what: try $0.get(0), application: try $0.get(1), leader: try $0.get(2))
         }
     }
 
     func deadlocks() async throws -> Int {
         Int(
-            try await ask("select deadlocks from pg_stat_database where datname = current_database()").single()
+            try await insist("select deadlocks from pg_stat_database where datname = current_database()").single()
                 .get(0, as: Int64.self))
     }
 
@@ -179,6 +229,19 @@ struct Observer: Sendable {
 
     func ask(_ sql: String) async throws(PostgresError) -> PostgresRows {
         try await pool.execute(PostgresStatement(name: "chaos-\(sql.hashValue)", sql: sql))
+    }
+
+    /// Repeats a statement while the database is unavailable. The statement must be safe to repeat.
+    func insist(_ sql: String) async throws -> PostgresRows {
+        let deadline = ContinuousClock.now + ChaosOptions.patience
+        while true {
+            do { return try await ask(sql) } catch {
+                // Class 42 is a mistake in the statement.
+                if case .server(let state) = error.kind, state.hasPrefix("42") { throw error }
+                guard ContinuousClock.now < deadline else { throw error }
+            }
+            try await Task.sleep(for: .milliseconds(100))
+        }
     }
 
     // MARK: Queues

@@ -31,9 +31,7 @@ extension Injector {
             _ = try await broker.control(["set_vm_memory_high_watermark", "0.4"])
             guard alarms.contains("memory") else { throw ChaosError("the broker raised no memory alarm: \(alarms)") }
             return "memory alarm raised and cleared"
-        case .loginRefused: return try await refuseLogins(for: length)
-        case .consumerTimeout: return try await shortenConsumerTimeout(for: length)
-        default: return try await deleteQueue()
+        default: return try await refuseLogins(for: length)
         }
     }
 
@@ -48,14 +46,14 @@ extension Injector {
         _ = try await broker.control(["change_password", PrivateBroker.user, "another"])
         _ = try await broker.control(["close_all_connections", "chaos"])
         try await Task.sleep(for: length)
-        try await chaosEventually("a login to be refused", within: .seconds(60)) { count() > before }
+        try await chaosEventually("a login to be refused") { count() > before }
         _ = try await broker.control(["change_password", PrivateBroker.user, broker.password])
         return "\(count() - before) logins refused"
     }
 
     /// Sets the broker's acknowledgement timeout to one second. A channel reads the timeout when it opens, so all connections are
     /// closed, before and after.
-    private func shortenConsumerTimeout(for length: Duration) async throws -> String {
+    func shortenConsumerTimeout(_ probes: ProbeJobs, for length: Duration) async throws -> String {
         func set(timeout: Int, tick: Int) async throws {
             _ = try await stack.broker.control([
                 "eval",
@@ -69,10 +67,11 @@ extension Injector {
                 .count { $0.contains("delivery acknowledgement") || $0.contains("acknowledgement timed out") }
         }
         let before = count()
+        // Only some jobs of the workload take longer than a second.
+        try await probes.hold(1)
         try await set(timeout: 1_000, tick: 500)
         try await Task.sleep(for: length)
-        // Only some jobs take longer than a second, so this can take a while.
-        try await chaosEventually("a delivery to time out", within: .seconds(60)) { count() > before }
+        try await chaosEventually("a delivery to time out") { count() > before }
         let cut = count() - before
         try await set(timeout: 1_800_000, tick: 60_000)
         return "\(cut) acknowledgement timeouts in the broker's log"
@@ -92,17 +91,19 @@ extension Injector {
     }
 
     /// Deletes the queue of jobs, and waits until workers have declared it again.
-    private func deleteQueue() async throws -> String {
+    func deleteQueue() async throws -> FaultOutcome {
         let queue = FleetBroker.jobsQueue(ChaosSubsystem.name)
         let lost = try await observer.waiting(in: queue) ?? 0
         try await AMQPSession.withConnection(observer.amqp) { try await $0.deleteQueue(queue) }
         // Workers declare it again when the broker cancels their consumers.
-        try await chaosEventually("\(queue) to exist again", within: .seconds(60)) {
+        try await chaosEventually("\(queue) to exist again") {
             try await observer.waiting(in: queue) != nil
         }
         // If a node of RabbitMQ 3.10 is killed sooner after the declaration, the queue exists but never gets a leader.
         try await Task.sleep(for: .seconds(4))
-        return "\(queue) deleted with \(lost) waiting messages"
+        var outcome = FaultOutcome("\(queue) deleted with \(lost) waiting messages")
+        outcome.lostMessages = .ofSwiftWorkers
+        return outcome
     }
 
     // MARK: Cluster
@@ -212,7 +213,7 @@ extension Injector {
         try await setCommitDelay(.milliseconds(100))
         var ended = 0
         // There can be few commits, for example when the broker has a fault too.
-        let limit: Duration = .seconds(90)
+        let limit = ChaosOptions.patience
         let deadline = ContinuousClock.now + limit
         while ended < 3 {
             // An earlier fault may have cut this connection. Then the next query uses another.
@@ -313,7 +314,7 @@ extension Injector {
         try walVolume.fill()
         // The server needs a new log segment and has no space for it.
         var panic = ""
-        let deadline = ContinuousClock.now + .seconds(30)
+        let deadline = ContinuousClock.now + ChaosOptions.patience
         while panic.isEmpty {
             do {
                 _ = try await observer.ask("select pg_switch_wal()")
@@ -327,7 +328,7 @@ extension Injector {
             }
         }
         try walVolume.empty()
-        try await chaosEventually("the database to be ready again", within: .seconds(60)) {
+        try await chaosEventually("the database to be ready again") {
             if !stack.database.isRunning { try await stack.database.startAgain() }
             return (try? await observer.epoch()) != nil
         }

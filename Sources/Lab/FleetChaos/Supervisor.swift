@@ -31,10 +31,12 @@ public struct ChaosProgram: Sendable {
 /// The supervisors of a run.
 struct Supervisors: Sendable {
     let workers, dispatchers, webs, sessions: [Supervisor]
+    /// Runs the ``ProbeJobs``.
+    let probeWorker: Supervisor
     let live: LiveProbe
 
     /// In the order in which they stop.
-    var all: [Supervisor] { sessions + webs + workers + dispatchers }
+    var all: [Supervisor] { sessions + webs + workers + [probeWorker] + dispatchers }
 }
 
 /// Keeps one process of the fleet running: when it ends, the next one starts. The process reaches broker and database over its
@@ -65,6 +67,7 @@ final class Supervisor: Sendable {
         var generation = 0
         var isExitRequested = false
         var isClosing = false
+        var isSuspended = false
         var launchOptions = LaunchOptions()
         var ends: [Exit] = []
     }
@@ -108,7 +111,7 @@ final class Supervisor: Sendable {
     func run() async throws {
         while true {
             let child = try state.withLock { state -> ChildProcess? in
-                guard !state.isClosing else { return nil }
+                guard !state.isClosing, !state.isSuspended else { return nil }
                 state.generation += 1
                 state.isExitRequested = false
                 let child = try ChildProcess.start(
@@ -119,7 +122,11 @@ final class Supervisor: Sendable {
                 state.child = child
                 return child
             }
-            guard let child else { return }
+            guard let child else {
+                if state.withLock({ $0.isClosing }) { return }
+                try await Task.sleep(for: .milliseconds(50))
+                continue
+            }
             let status = await child.exitStatus()
             let log = if case .exited(1...) = status { ProcessStatus.read(logFile) ?? "" } else { "" }
             let wasReady = status == .exited(69) && log.contains("\(process) serves")
@@ -157,7 +164,7 @@ final class Supervisor: Sendable {
 
     private func current(isEnd: Bool = false) async throws -> (child: ChildProcess, generation: Int) {
         var found: (child: ChildProcess, generation: Int)?
-        try await chaosEventually("\(name) to run", within: .seconds(60), every: .milliseconds(5)) {
+        try await chaosEventually("\(name) to run", every: .milliseconds(5)) {
             found = state.withLock { state in
                 guard let child = state.child, child.isRunning else { return nil }
                 if isEnd { state.isExitRequested = true }
@@ -173,10 +180,21 @@ final class Supervisor: Sendable {
     func set(_ launchOptions: LaunchOptions) async throws {
         state.withLock { $0.launchOptions = launchOptions }
         let generation = try await signal(SIGTERM, isEnd: true)
-        try await chaosEventually("\(name) to start again", within: .seconds(60)) {
+        try await chaosEventually("\(name) to start again") {
             state.withLock { $0.generation > generation && $0.child?.isRunning == true }
         }
     }
+
+    /// Stops the process, and starts no other until ``resume()``.
+    func suspend() async throws {
+        let child = state.withLock { state in
+            (state.isSuspended, state.isExitRequested) = (true, true)
+            return state.child
+        }
+        if let child, child.isRunning { _ = try await child.stop(grace: ChaosOptions.patience) }
+    }
+
+    func resume() { state.withLock { $0.isSuspended = false } }
 
     /// Stops the process and starts no other.
     ///
@@ -204,12 +222,25 @@ public struct ChaosError: Error, CustomStringConvertible, Sendable {
 
 /// Polls until the condition holds.
 func chaosEventually(
-    _ what: String, within limit: Duration, every pause: Duration = .milliseconds(50),
-    _ condition: () async throws -> Bool
+    _ what: String, every pause: Duration = .milliseconds(50), _ condition: () async throws -> Bool
 ) async throws {
+    let limit = ChaosOptions.patience
     let deadline = ContinuousClock.now + limit
     while try await !condition() {
         guard ContinuousClock.now < deadline else { throw ChaosError("timed out after \(limit) waiting for \(what)") }
         try await Task.sleep(for: pause)
+    }
+}
+
+/// Polls until nothing is left. It waits for as long as fewer and fewer are left, so the result does not depend on speed.
+///
+/// - Returns: what was left when the progress stopped.
+func awaitNone(_ left: () async throws -> [String]) async throws -> [String] {
+    var (fewest, since) = (Int.max, ContinuousClock.now)
+    while true {
+        let found = try await left()
+        if found.count < fewest { (fewest, since) = (found.count, .now) }
+        if found.isEmpty || .now - since > ChaosOptions.patience { return found }
+        try await Task.sleep(for: .milliseconds(200))
     }
 }

@@ -71,6 +71,19 @@ for each row execute function chaos.note_stale_write();
 create trigger chaos_worker after update of epoch on gaia.worker
 for each row execute function chaos.note_stale_write();
 
+-- The epochs that have ended, and until when their leases were renewed.
+create table chaos.epoch (
+    worker bigint not null, epoch integer not null, lease_until timestamptz not null, primary key (worker, epoch));
+
+create function chaos.note_epoch() returns trigger language plpgsql as $$
+begin
+    insert into chaos.epoch values (old.id, old.epoch, old.lease_until) on conflict do nothing;
+    return null;
+end $$;
+
+create trigger chaos_epoch after update of epoch on gaia.worker
+for each row when (old.epoch <> new.epoch) execute function chaos.note_epoch();
+
 -- The harness writes here to measure how long a commit takes.
 create table chaos.probe (n integer);
 

@@ -185,6 +185,8 @@ struct ChaosCommand: AsyncParsableCommand {
         var name: String?
         @Flag(name: .long)
         var oldRelease = false
+        @Flag(name: .long)
+        var probes = false
 
         func run() async throws {
             try await report {
@@ -195,7 +197,7 @@ struct ChaosCommand: AsyncParsableCommand {
                 let subsystem = ChaosSubsystem(target: target)
                 let worker = Worker(
                     try WorkerConfiguration(loaded, name: name),
-                    definitions: subsystem.definitions(isOldRelease: oldRelease),
+                    definitions: probes ? [subsystem.probe] : subsystem.definitions(isOldRelease: oldRelease),
                     logger: loaded.logger)
                 let result: Result<Void, any Error>
                 do { result = .success(try await serve([worker], logger: loaded.logger)) } catch {
@@ -252,6 +254,12 @@ extension ChaosReport {
                     ["fault", "injections"], faultCounts.map { [$0.fault.rawValue, Terminal.grouped($0.count)] }))
         }
         parts.append(Terminal.table(["what", "count"], counts.map { [$0.name, Terminal.grouped($0.value)] }))
+        if !recoveries.isEmpty {
+            let rows = recoveries.map { recovery -> [String] in
+                [recovery.fault.rawValue, recovery.seconds.map { String(format: "%.1f s", $0) } ?? "never"]
+            }
+            parts.append(Terminal.table(["fault", "recovery"], rows))
+        }
         if !rescueSeconds.isEmpty {
             let spread = Spread(rescueSeconds.map { .milliseconds(Int($0 * 1_000)) })
             parts.append("time from the kill of a worker until another worker claimed its jobs:\n" + spread.text)

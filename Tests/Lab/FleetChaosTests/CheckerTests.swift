@@ -102,18 +102,20 @@ struct CheckerTests {
 
         mutating func addEffect(
             _ item: Workload.Item, _ step: EffectReport.Step, token: Int64, nonce: String = "first",
-            lockToken: Int64? = nil, isAccepted: Bool = true
+            lockToken: Int64? = nil, isAccepted: Bool = true, at: Int? = nil
         ) {
             effects.append(
                 Effect(
-                    at: .seconds(effects.count), key: item.key, step: step, token: token, attempt: 1, nonce: nonce,
+                    at: .seconds(at ?? effects.count), key: item.key, step: step, token: token, attempt: 1,
+                    nonce: nonce,
                     process: 1, lock: item.kind == .lock ? item.lock : nil,
                     lockToken: item.kind == .lock ? lockToken ?? Int64(item.index) : nil, isAccepted: isAccepted))
         }
 
-        func item(_ kind: Workload.Kind) -> Workload.Item {
+        func item(_ kind: Workload.Kind, route: Workload.Route? = nil) -> Workload.Item {
             let plain = workload.items.lazy.filter { $0.kind == kind && !$0.isRolledBack && !$0.hasConflict }
-            guard let item = plain.first(where: { $0.after.isEmpty && !isUpstream($0) })
+            guard
+                let item = plain.first(where: { $0.after.isEmpty && !isUpstream($0) && $0.route == route ?? $0.route })
             else { preconditionFailure("the seed gives one of each kind") }
             return item
         }
@@ -142,13 +144,17 @@ struct CheckerTests {
             effects.removeAll { $0.key == key }
         }
 
-        mutating func inject(_ fault: Fault, at began: Int, _ evidence: String) {
+        mutating func inject(
+            _ fault: Fault, at began: Int, _ evidence: String = "", _ change: (inout FaultOutcome) -> Void = { _ in }
+        ) {
+            var outcome = FaultOutcome(evidence)
+            change(&outcome)
             let injection = Injection(
                 number: injections.count + 1, at: began * 1_000, fault: fault, part: .broker, milliseconds: 0, choice: 0
             )
             injections.append(
                 InjectionRecord(
-                    injection: injection, began: .seconds(began), ended: .seconds(began), evidence: evidence))
+                    injection: injection, began: .seconds(began), ended: .seconds(began), outcome: outcome))
         }
 
         var violations: [Violation] {
@@ -184,10 +190,10 @@ struct CheckerTests {
     }
 
     private static let defects = [
-        Defect("a confirmed job that is not in the ledger", breaks: "every confirmed job ends") { run in
+        Defect("a confirmed job that is not in the ledger", breaks: "no confirmed job is lost") { run in
             run.forget(run.item(.effect).key)
         },
-        Defect("a job that stays queued", breaks: "every confirmed job ends") { $0.set(.effect, state: "queued") },
+        Defect("a job that stays queued", breaks: "every job in the ledger ends") { $0.set(.effect, state: "queued") },
         Defect("a job that ends twice", breaks: "a job ends once") {
             $0.move($0.item(.effect).key, "running", "succeeded", token: 1)
         },
@@ -304,12 +310,23 @@ struct CheckerTests {
                 Observer.StaleWrite(
                     what: "DELETE of scheduled_job", application: "dispatcher-1", leader: "dispatcher-2"))
         },
-        Defect("a job of a killed worker that no one claims for a minute", breaks: "lost jobs run again in time") {
-            let key = $0.item(.effect).key
-            $0.transitions.removeAll { $0.key == key }
-            $0.move(key, nil, "running", token: 1, at: 99)
-            $0.move(key, "running", "running", token: 2, oldToken: 1, at: 160, worker: 2)
-            $0.inject(.workerKill, at: 100, "worker-1.1 killed")
+        Defect("a job that stays queued without a confirmed enqueue", breaks: "every job in the ledger ends") { run in
+            let item = run.item(.effect)
+            run.journal.removeAll { $0.key == item.key }
+            run.note(item, .unknown)
+            run.set(.effect, state: "queued")
+        },
+        Defect("a job that is stuck until a later fault frees it", breaks: "the fleet recovers by itself") {
+            $0.inject(.leaderCut, at: 1) { $0.stuck = ["probe-1-due-1"] }
+        },
+        Defect("a failover without an alarm", breaks: "lost commits raise an alarm") {
+            $0.inject(.databaseFailover, at: 9) { $0.lostSince = 5 }
+        },
+        Defect("an alarm that names a time after the first lost commit", breaks: "lost commits raise an alarm") {
+            $0.inject(.databaseRestore, at: 9) { ($0.lostSince, $0.alarmSince) = (5, 6) }
+        },
+        Defect("a job that a planned switch interrupts", breaks: "a planned switch cancels no job") {
+            $0.inject(.databaseSwitch, at: 1) { $0.interrupted = ["probe-1-held-1"] }
         },
         Defect("a worker that uses too much memory", breaks: "memory, descriptors, threads bounded") {
             $0.footprint.samples.append(
@@ -354,17 +371,10 @@ struct CheckerTests {
         Defect(
             "running tasks for a directory and a file in it", breaks: "tasks with overlapping paths never run at once"
         ) { $0.runAtOnce("", "/a") },
-        Defect("a task that stays with a killed session for a minute", breaks: "lost jobs run again in time") {
-            let key = $0.item(.task).key
-            $0.transitions.removeAll { $0.key == key }
-            $0.move(key, nil, "running", token: 1, at: 99, worker: 9)
-            $0.move(key, "running", "queued", token: 1, at: 160, worker: 9)
-            $0.inject(.sessionKill, at: 100, "session-1.1 killed")
-        },
-        Defect("a pull job that is missing after another queue was deleted", breaks: "every confirmed job ends") {
+        Defect("a pull job that is missing after another queue was deleted", breaks: "no confirmed job is lost") {
             run in
-            run.forget(run.item(.pulled).key)
-            run.inject(.queueDelete, at: 1_000, "")
+            run.forget(run.item(.pulled, route: .broker).key)
+            run.inject(.queueDelete, at: 1_000) { $0.lostMessages = .ofSwiftWorkers }
         },
         Defect("a job that starts before its upstream jobs end", breaks: "jobs start after their upstream jobs") {
             run in
@@ -376,12 +386,12 @@ struct CheckerTests {
             run.forget(item.key)
             run.addRun(item)
         },
-        Defect("a job that is never released", breaks: "every confirmed job ends") { run in
+        Defect("a job that is never released", breaks: "every job in the ledger ends") { run in
             let key = run.downstream("succeeded").key
             run.forget(key)
             run.ledger[key] = Observer.LedgerRow(state: "scheduled", token: 0, attempt: 0, crashes: 0, errors: "[]")
         },
-        Defect("a job that a successful handler has lost", breaks: "every confirmed job ends") { run in
+        Defect("a job that a successful handler has lost", breaks: "no confirmed job is lost") { run in
             run.forget(run.downstream("succeeded", ofHandler: true).key)
         },
     ]
@@ -407,13 +417,13 @@ struct CheckerTests {
     @Test("A job lost with its deleted queue is no violation, but one confirmed after that is")
     func deletedQueue() {
         var run = SampleRun()
-        let item = run.item(.effect)
+        let item = run.item(.effect, route: .broker)
         run.forget(item.key)
-        run.inject(.queueDelete, at: item.index + 1, "")
+        run.inject(.queueDelete, at: item.index + 1) { $0.lostMessages = .ofSwiftWorkers }
         #expect(run.violations.isEmpty)
         run.injections = []
-        run.inject(.queueDelete, at: item.index - 1, "")
-        #expect(run.violations.map(\.invariant) == ["every confirmed job ends"])
+        run.inject(.queueDelete, at: item.index - 1) { $0.lostMessages = .ofSwiftWorkers }
+        #expect(run.violations.map(\.invariant) == ["no confirmed job is lost"])
     }
 
     @Test(

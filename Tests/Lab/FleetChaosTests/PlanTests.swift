@@ -35,6 +35,16 @@ struct PlanTests {
         }
     }
 
+    @Test("No other fault overlaps a restore")
+    func exclusive() {
+        for seed in UInt64(1)...20 {
+            let injections = ChaosPlan(options(seed: seed)).injections
+            for restore in injections where restore.fault == .databaseRestore {
+                #expect(injections.filter { $0.at < restore.end && restore.at < $0.end } == [restore])
+            }
+        }
+    }
+
     @Test("Faults of one part never overlap, and the first fault of each kind runs alone")
     func overlaps() {
         for seed in UInt64(1)...20 {
