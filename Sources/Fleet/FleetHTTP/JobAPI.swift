@@ -230,7 +230,7 @@ final class JobAPI: Sendable {
                     guard let document else { continue }
                     switch try await retryingOnce({ try await store.compareWithLedger([document]) })[0] {
                     case .duplicate, .scheduled: continue
-                    case .conflict, .cycle, nil: return refusal
+                    case .conflict, .cycle, .upstreamNotAdded, nil: return refusal
                     }
                 }
             }

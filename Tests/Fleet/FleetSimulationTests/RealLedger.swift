@@ -310,6 +310,7 @@ extension ScheduleAnswer {
         case .duplicate: "duplicate"
         case .conflict: "conflict"
         case .cycle: "cycle"
+        case .upstreamNotAdded: "upstream not added"
         }
     }
 }
