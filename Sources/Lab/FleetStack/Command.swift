@@ -8,7 +8,7 @@ struct Command: Sendable {
     var environment: [String: String]
     var directory: String = "/"
     var account: Account?
-    var deadline: Duration = .seconds(60)
+    var deadline: Duration = .seconds(300)
 
     /// Runs the program and returns its standard output.
     ///

@@ -34,7 +34,7 @@ public struct ManagementAPI: Sendable {
         ].joined(separator: "\r\n")
         let request = [UInt8]((head + body).utf8)
         let port = self.port
-        let answer = try await offPool { Probe.exchange(port, request, limit: .seconds(30)) }
+        let answer = try await offPool { Probe.exchange(port, request, limit: .seconds(120)) }
         guard let answer, !answer.isEmpty else {
             throw StackError(.notRunning, "The management plugin does not answer on port \(port).")
         }

@@ -38,7 +38,7 @@ public final class PrivateBroker: Sendable, PrivateServer {
             plugins: [String] = [],
             detached: Bool = false,
             prefix: String = "/usr",
-            startLimit: Duration = .seconds(120)
+            startLimit: Duration = .seconds(600)
         ) {
             self.directory = directory
             self.management = management

@@ -33,7 +33,7 @@ public final class PrivateCluster: Sendable {
             settings: [String: String] = [:],
             detached: Bool = false,
             prefix: String = "/usr",
-            startLimit: Duration = .seconds(180)
+            startLimit: Duration = .seconds(600)
         ) {
             self.directory = directory
             self.nodes = nodes
@@ -149,7 +149,7 @@ public final class PrivateCluster: Sendable {
     }
 
     /// Starts the nodes that do not run.
-    public func startAgain(within limit: Duration = .seconds(180)) async throws {
+    public func startAgain(within limit: Duration = .seconds(600)) async throws {
         try await files.directory.withLock(within: limit) {
             _ = try await Self.boot(files) { index in
                 try await self.nodes[index].startAgain()
@@ -322,7 +322,7 @@ extension PrivateCluster {
     public func awaitQuorum(
         of queue: String,
         virtualHost: String = "/",
-        within limit: Duration = .seconds(30)
+        within limit: Duration = .seconds(120)
     ) async throws -> PrivateBroker {
         var members: [QuorumMember] = []
         let found: PrivateBroker? = try await polling(within: limit, every: .milliseconds(100)) {

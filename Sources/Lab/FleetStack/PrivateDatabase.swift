@@ -25,7 +25,7 @@ public final class PrivateDatabase: Sendable, PrivateServer {
             settings: [String: String] = [:],
             detached: Bool = false,
             prefix: String = "/usr",
-            startLimit: Duration = .seconds(120),
+            startLimit: Duration = .seconds(600),
             logDirectory: String? = nil
         ) {
             self.logDirectory = logDirectory

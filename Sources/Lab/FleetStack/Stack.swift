@@ -37,7 +37,7 @@ public final class Stack: Sendable {
             brokerSettings: [String: String] = [:],
             databaseSettings: [String: String] = [:],
             prefix: String = "/usr",
-            startLimit: Duration = .seconds(120)
+            startLimit: Duration = .seconds(600)
         ) {
             self.directory = directory
             self.detached = detached

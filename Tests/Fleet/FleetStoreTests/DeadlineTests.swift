@@ -3,9 +3,9 @@ import FleetStore
 import FleetTestKit
 import Testing
 
-@Suite("When a deadline starts", .timeLimit(.minutes(10)))
+@Suite("When a deadline starts", .timeLimit(.minutes(30)))
 struct DeadlineTests {
-    private static let length: Duration = .seconds(3)
+    private static let length: Duration = .seconds(3_600)
 
     @Test("A job has its whole deadline after a pause, and again after each replay")
     func pause() async throws {

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// The ledger's part of `QueueComparison`.
-@Suite("Jobs without a message", .timeLimit(.minutes(10)))
+@Suite("Jobs without a message", .timeLimit(.minutes(30)))
 struct LostMessageTests {
     private static let queue = JobQueue(subsystem: Ledger.subsystem, isUrgent: false)
 

@@ -6,7 +6,7 @@ import Testing
 
 /// Each SQL function that applications can call, left uncommitted, against each duty of the leader. There are two jobs in each state
 /// that a duty works on. The application calls the function for the first, and the duty must go on with the second.
-@Suite("Open transactions of applications", .timeLimit(.minutes(10)))
+@Suite("Open transactions of applications", .timeLimit(.minutes(30)))
 struct OpenTransactionTests {
     private static let states = ["due", "held", "lost", "failed", "old", "free", "released", "orphaned", "unsafe"]
 

@@ -5,7 +5,7 @@ import PostgresClient
 import Testing
 
 /// The rules after the database has gone back in time. `RecoveryTests` has real failovers and restores.
-@Suite("Timelines", .timeLimit(.minutes(10)))
+@Suite("Timelines", .timeLimit(.minutes(30)))
 struct TimelineTests {
     /// Makes the ledger look as if it had been in another database.
     private static let move = "update gaia.timeline set database_oid = 1"

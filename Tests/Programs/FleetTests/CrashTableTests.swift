@@ -64,8 +64,8 @@ struct CrashTableTests {
                     // Redelivered messages arrive before this one, so the second worker already has them.
                     try await fleet.enqueue([call(target, "next")])
                     _ = try await fleet.mailbox.reply("next")
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
                     #expect(target.requests.map(\.idempotencyKey) == Array(repeating: "k", count: row.calls) + ["next"])
                     #expect(Set(fleet.mailbox.now.results.map(\.id)) == ["api/k/succeeded", "api/next/succeeded"])
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
@@ -116,7 +116,7 @@ struct CrashTableTests {
                     let second = try await programs.serve("worker", "second")
                     #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
                     #expect(try await fleet.job("k")?.token == 1)
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
                     #expect(target.requests.count == 1)
                     #expect(Set(fleet.mailbox.now.results.map(\.id)) == ["api/k/succeeded"])
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
@@ -142,8 +142,8 @@ struct CrashTableTests {
 
                     #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
                     #expect(try await fleet.job("k")?.token == 1)
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
                     #expect(target.requests.count == 1)
                     #expect(Set(fleet.mailbox.now.results.map(\.id)) == ["api/k/succeeded"])
                 }
@@ -181,8 +181,8 @@ struct CrashTableTests {
 
                     #expect(try await fleet.mailbox.reply("told-by-none").outcome == "succeeded")
                     #expect(try await fleet.job("told-by-none")?.token == 1)
-                    #expect(try await second.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await second.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
                     #expect(target.requests.count { $0.idempotencyKey == "told-by-none" } == 1)
                 }
             }
@@ -200,7 +200,7 @@ struct CrashTableTests {
                     // One worker can hold all of them.
                     let poisoned = ["GAIA_FAULT_POINT": "running:poison", "GAIA_WORKER_SLOTS_DEFAULT": "1000"]
                     // The first worker, which has no jobs yet, declares the queue.
-                    try await programs.serve("worker", "opener").stop(grace: .seconds(30))
+                    try await programs.serve("worker", "opener").stop(grace: testTimeout)
                     try await fleet.enqueue(keys.map { call(target, $0) })
                     for number in 1...3 {
                         let worker = try programs.start("worker", "victim-\(number)", poisoned)
@@ -216,8 +216,8 @@ struct CrashTableTests {
                     let job = try #require(try await fleet.job("poison"))
                     #expect((job.state, job.attempt, job.crashes) == ("discarded", 1, 3))
                     #expect(last.isRunning)
-                    #expect(try await last.stop(grace: .seconds(30)) == .exited(0))
-                    #expect(try await dispatcher.stop(grace: .seconds(30)) == .exited(0))
+                    #expect(try await last.stop(grace: testTimeout) == .exited(0))
+                    #expect(try await dispatcher.stop(grace: testTimeout) == .exited(0))
                     #expect(try await fleet.leftover(in: "gaia.jobs.api") == 0)
                 }
             }

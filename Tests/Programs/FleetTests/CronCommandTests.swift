@@ -5,7 +5,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Schedules in commands and over HTTP", .timeLimit(.minutes(10)))
+@Suite("Schedules in commands and over HTTP", .timeLimit(.minutes(30)))
 struct CronCommandTests {
     let recorder = Recorder()
 

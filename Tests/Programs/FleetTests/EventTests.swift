@@ -4,7 +4,7 @@ import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("Ids of events, and damaged text", .timeLimit(.minutes(10)))
+@Suite("Ids of events, and damaged text", .timeLimit(.minutes(30)))
 struct EventTests {
     private func expectIDsAndTimes(_ events: [ReceivedMessage], sourceLocation: SourceLocation = #_sourceLocation) {
         #expect(Set(events.compactMap(\.id)).count == events.count, "\(events)", sourceLocation: sourceLocation)

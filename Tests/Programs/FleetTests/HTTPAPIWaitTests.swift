@@ -95,7 +95,7 @@ struct HTTPAPIWaitTests {
             gate.open()
             try await eventually("the job to end") { try await fleet.fleet.job("k")?.state == "succeeded" }
             // This ends the wait early, in the same way as the timeout.
-            #expect(try await fleet.servers[0].process.stop(grace: .seconds(30)) == .exited(0))
+            #expect(try await fleet.servers[0].process.stop(grace: .seconds(50)) == .exited(0))
             let answer = try await enqueued
             #expect((answer.status, answer.json["state"]) == (200, .string("succeeded")), "\(answer)")
         }
@@ -168,8 +168,8 @@ struct HTTPAPIWaitTests {
             try await recorder.awaitRun(of: "k")
             async let asked = fleet.get("/v1/jobs/test/k?wait=60")
             try await awaitWaiters(1, fleet)
-            // The job still runs. If the dispatcher waited for it or for the timeout, it would have to be killed.
-            #expect(try await fleet.servers[0].process.stop(grace: .seconds(30)) == .exited(0))
+            // The job still runs. If the server waited for it or for the longest wait, 60 s, it would have to be killed.
+            #expect(try await fleet.servers[0].process.stop(grace: .seconds(50)) == .exited(0))
             let (first, second) = (try await enqueued, try await asked)
             #expect((first.status, first.json["status"]) == (202, .string("queued")), "\(first)")
             #expect((second.status, second.json["state"]) == (200, .string("running")), "\(second)")

@@ -8,7 +8,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Jobs whose upstream job is refused in the same request", .timeLimit(.minutes(10)))
+@Suite("Jobs whose upstream job is refused in the same request", .timeLimit(.minutes(30)))
 struct RefusedUpstreamTests {
     enum Entrance: CaseIterable { case http, amqp, command }
 

@@ -151,7 +151,7 @@ struct RegistryTests {
             let list = try await web.fleet.place.command("service list")
             #expect(
                 ["gaia-dispatcher", "10.9.8.7", "127.0.0.1:\(web.port)"].allSatisfy { list.contains($0) }, "\(list)")
-            _ = try await worker.stop(grace: .seconds(30))
+            _ = try await worker.stop(grace: testTimeout)
             try await eventually("the worker to leave") { try await web.count("instance") == 2 }
 
             for service in ["gaia-gateway", "chat"] {
@@ -166,7 +166,7 @@ struct RegistryTests {
 
             let status = try await web.fleet.store.pool.withTransaction { session in
                 try await session.script("select from gaia.instance where name = 'd' for update")
-                return try await dispatcher.stop(grace: .seconds(30))
+                return try await dispatcher.stop(grace: testTimeout)
             }
             #expect(status == .exited(0))
         }

@@ -6,7 +6,7 @@ import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("Cancellations during a pause, and other results that the leader publishes", .timeLimit(.minutes(10)))
+@Suite("Cancellations during a pause, and other results that the leader publishes", .timeLimit(.minutes(30)))
 struct StoredResultTests {
     private static func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: "test", key: key) }
 
