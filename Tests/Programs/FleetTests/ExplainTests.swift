@@ -18,7 +18,7 @@ struct ExplainTests {
             try await fleet.store.pool.script(
                 """
                 begin; set local timezone = 'Asia/Kolkata';
-                select gaia.enqueue('gaia.noop.v1', '{}', 'one', delay => '1 hour'); select gaia.cancel('gaia', 'one'); commit
+                select gaia.enqueue('test.work.v1', '{}', 'one', delay => '1 hour'); select gaia.cancel('test', 'one'); commit
                 """)
             for command in [["show"], ["show", "--json"], ["explain"]] {
                 let output = try await Program.run(
