@@ -272,7 +272,7 @@ struct AnswerTests {
     }
 
     @Test(
-        "An event tells what happened, once per claim", arguments: [JobEvent.Kind.retrying, .discarded, .indeterminate])
+        "An event tells what happened, and has its own id", arguments: [JobEvent.Kind.retrying, .discarded, .indeterminate])
     func event(_ kind: JobEvent.Kind) throws {
         struct Event: Decodable {
             struct Content: Decodable {
