@@ -116,8 +116,8 @@ package final class LockClient: Sendable {
             state.table.entries.filter { if case .held = $1.phase { $1.claimant.owner == owner } else { false } }.keys
         }
         let stored = try await store.lockRequests(of: owner)
-        act { table in stored.filter { table.entries[$0.request] == nil }.map { .release(owner, $0) } }
-        let lost = Set(held).subtracting(stored.map(\.request))
+        act { table in stored.map(\.id).filter { table.entries[$0.request] == nil }.map { .release(owner, $0) } }
+        let lost = Set(held).subtracting(stored.filter(\.isHeld).map(\.id.request))
         return state.withLock { state in Set(lost.compactMap { state.table.entries[$0]?.claimant }) }
     }
 

@@ -42,8 +42,8 @@ struct Leadership: Sendable {
     static let heartbeat: Duration = .seconds(3)
     /// How long a leader can be without the broker. If the broker is gone for all, the followers have noticed that by then.
     static let brokerGrace: Duration = .seconds(2)
-    /// How long a dispatcher without the broker leaves the lock to one that has it. That one may hang.
-    static let deference: Duration = .seconds(30)
+    /// How long a dispatcher without the broker leaves the lock to one that has it. After that, the other one hangs.
+    static let deference: Duration = .seconds(10)
     /// How long the duties wait after the database has lost commits. Meanwhile workers cancel the jobs whose claims were lost.
     static let settling: Duration = .seconds(2)
 
@@ -104,7 +104,9 @@ struct Leadership: Sendable {
             try await look(&watch, on: session)
             if watch.hasLeader { defersUntil = .now + Self.deference }
         }
-        if isReady { try await FleetStore.setReady(false, on: session) }
+        if isReady { return try await FleetStore.setReady(false, on: session) }
+        // Otherwise this leader would step down for them again and again.
+        if .now >= defersUntil { try await FleetStore.dismissReadyFollowers(on: session) }
     }
 
     /// - Returns: whether the database may have lost commits.

@@ -31,7 +31,7 @@ public struct JobDiagnostics: Sendable {
     public let isLate: Bool
     public let crashes: Int
     public let isUrgent, isRepeatable: Bool
-    /// When its message was last known to exist, and whether a comparison with its queue has shown that it is lost since.
+    /// When its message was last expected to exist, and whether a comparison with its queue has shown that it is lost since.
     public let messageSeenAt: String?
     public let isMessageLost: Bool
     public let owner: Owner?

@@ -248,7 +248,12 @@ extension FleetStore {
 
     /// Whether a follower is connected to the broker.
     package static func isFollowerReady(on session: PostgresSession) async throws -> Bool {
-        try await session.execute(SQL.followers, [.int32(leaderLockClass)]).only().get(0)
+        try await !session.execute(SQL.followers, [.int32(leaderLockClass), .bool(false)]).isEmpty
+    }
+
+    /// Ends the sessions of the followers that claim to be connected to the broker.
+    package static func dismissReadyFollowers(on session: PostgresSession) async throws {
+        _ = try await session.execute(SQL.followers, [.int32(leaderLockClass), .bool(true)])
     }
 
     package func isFollowerReady() async throws -> Bool {

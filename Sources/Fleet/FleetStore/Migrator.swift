@@ -14,7 +14,7 @@ public struct Migration: Sendable, Equatable {
     }
 
     package static let all: [Migration] = [
-        step(1, "workers", EmbeddedText.m0001_workers_sql),
+        step(1, "timeline and workers", EmbeddedText.m0000_timeline_sql + EmbeddedText.m0001_workers_sql),
         step(2, "jobs", EmbeddedText.m0002_jobs_sql),
         step(3, "job-types", EmbeddedText.m0003_job_types_sql),
         step(4, "job-functions", EmbeddedText.m0004_job_functions_sql),
@@ -33,7 +33,6 @@ public struct Migration: Sendable, Equatable {
         step(17, "workflows", EmbeddedText.m0017_workflows_sql),
         step(18, "releases", EmbeddedText.m0018_releases_sql),
         step(19, "failed upstreams", EmbeddedText.m0019_failed_upstreams_sql),
-        step(20, "timeline", EmbeddedText.m0020_timeline_sql),
     ]
 
     private static func step(_ version: Int32, _ name: String, _ sql: String) -> Migration {

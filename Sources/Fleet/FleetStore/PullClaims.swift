@@ -60,6 +60,8 @@ public struct PulledAttempt: Sendable {
     /// Why somebody cancelled the job; nil if nobody did.
     public let cancelReason: String?
     let isRepeatable: Bool
+    /// It must not be repeated, and the database may have lost its completion.
+    let mayHaveRun: Bool
 
     fileprivate init(_ row: PostgresRow) throws {
         func time(_ column: String) throws -> Duration { .milliseconds(max(0, try row.get(column, as: Int.self))) }
@@ -73,12 +75,17 @@ public struct PulledAttempt: Sendable {
             age: time("age_ms"))
         (worker, duration) = try (row.get("worker"), time("ran_ms"))
         (cancelReason, isRepeatable) = try (row.get("cancel_reason"), row.get("repeatable"))
+        mayHaveRun = try row.get("may_have_run")
     }
 
     /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
     fileprivate func completion(_ outcome: Outcome, by owner: WorkerEpoch, retryAgeMax: Duration) -> Completion {
         var outcome = outcome
-        if let cancelReason, !outcome.isSuccess {
+        if mayHaveRun, case .handedBack = outcome {
+            let why =
+                "it was released after a failover or a restore, and may have been completed before; decide with: gaia job resolve"
+            outcome = .failed(JobFailure(.unsafe, code: "worker-lost", message: why))
+        } else if let cancelReason, !outcome.isSuccess {
             outcome = .cancelled(JobFailure(.permanent, code: "cancelled", message: cancelReason))
         }
         var random = SystemRandomNumberGenerator()

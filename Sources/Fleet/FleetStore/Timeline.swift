@@ -34,7 +34,7 @@ public struct TimelineChange: Sendable, Equatable {
     }
 }
 
-/// What leader and workers need after the database has gone back in time. See `m0020-timeline.sql`.
+/// What leader and workers need after the database has gone back in time. See `m0000-timeline.sql`.
 extension FleetStore {
     /// Records where the ledger is, if that has changed.
     ///
@@ -53,9 +53,9 @@ extension FleetStore {
     package func abandon(_ claims: [ClaimID]) async throws { try await pool.execute(SQL.abandon, claims.values) }
 
     /// The locks that an epoch holds or waits for.
-    package func lockRequests(of owner: WorkerEpoch) async throws -> [LockRequestID] {
+    package func lockRequests(of owner: WorkerEpoch) async throws -> [(id: LockRequestID, isHeld: Bool)] {
         try await pool.execute(SQL.lockOwned, owner.values).map {
-            try LockRequestID(name: $0.get(0), request: $0.get(1))
+            try (LockRequestID(name: $0.get(0), request: $0.get(1)), $0.get(2))
         }
     }
 

@@ -174,7 +174,9 @@ package struct JobExplainer: Sendable {
         if job.isMessageLost {
             return ("message-lost", "Its message is lost.\(leads ? " The leader will publish it again." : orphan)")
         }
-        let seen = job.messageSeenAt.map { "Its message was last seen at \($0)." } ?? "It waits for its message."
+        let seen =
+            job.messageSeenAt.map { "It has waited for its message since \($0) or earlier." }
+            ?? "It waits for its message."
         let check =
             leads
             ? "If the message is lost, the leader will find that out."

@@ -122,7 +122,7 @@ extension JobCommand {
         private static func obstacle(_ mark: QueueComparison.Mark?, isOpen: Bool) -> String? {
             switch mark {
             case .pending where isOpen:
-                "its workers have not reached the end of its backlog yet; the leader goes on checking"
+                "its workers have not reached the end of its backlog, or one of them does not answer; see gaia status"
             case .pending, nil: nil
             case .unserved: "it has messages and no consumer; start a worker, or resume its subsystem"
             case .missing: "it does not exist; run: gaia topology apply"

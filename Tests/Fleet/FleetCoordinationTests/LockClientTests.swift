@@ -326,4 +326,26 @@ struct LockClientTests {
             }
         }
     }
+
+    @Test(
+        "After lost commits, a worker releases its old locks again, and finds the jobs whose locks the ledger does not have"
+    )
+    func lostCommits() async throws {
+        try await TestWorkers.use { workers in
+            let member = workers.members[0]
+            for name in ["kept", "lost", "handed-over", "released"] { _ = try await member.acquire(name, as: name) }
+            try await workers.pool.script("create table backup as select * from gaia.lock")
+            await member.release("released", as: "released")
+            try await workers.pool.script(
+                """
+                insert into gaia.lock select * from backup where name = 'released';
+                insert into gaia.lock_waiter (name, number, holder, worker, epoch, request, until)
+                select name, token, holder, worker, epoch, request, now() from backup where name = 'handed-over';
+                delete from gaia.lock where name in ('lost', 'handed-over');
+                """)
+            let lost = try await member.client.compareWithLedger(member.owner)
+            #expect(lost.map(\.job.key).sorted() == ["handed-over", "lost"])
+            try await eventually("the release") { try await workers.store.locks().map(\.name) == ["kept"] }
+        }
+    }
 }

@@ -26,6 +26,8 @@ struct OpenTransactionTests {
         where key !~ '^(due|held|released)';
         insert into gaia.queue (subsystem, urgent, checked_until) values ('test', false, now());
         insert into gaia.group_replay (fingerprint, actor, cutoff) select fingerprint, 'ada', now() + '1 hour' from gaia.discarded_job limit 1;
+        select gaia.limit_set('old1', 1), gaia.limit_close('old1', '1 hour');
+        update gaia.limit_closed set until = now() - interval '1 hour';
         insert into usability.class (id) values ('7b');
         """
 
@@ -36,6 +38,8 @@ struct OpenTransactionTests {
             "gaia.enqueue('test.do.v1', '{}', key)",
             "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
             "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))", "usability.answer_alert(1, 'helped', 'kim')",
+            "gaia.limit_close(key, '1 hour')", "gaia.limit_open(key)", "gaia.limit_remove(key)",
+            "gaia.limit_set(key, 5)",
         ])
     func duties(call: String) async throws {
         try await Ledger.with { ledger in

@@ -84,6 +84,46 @@ struct TimelineTests {
         }
     }
 
+    @Test("A job that must not be repeated is not started again under a claim from before a restore")
+    func notRepeated() async throws {
+        try await PullLedger.with { pull in
+            let (ledger, store) = (pull.ledger, pull.store)
+            let (worker, session) = (try await ledger.worker(), try await pull.session("me"))
+            let once = ClaimRequest(
+                job: Ledger.request("once").job, payload: #"{"n":1}"#, attemptsMax: 5, isRepeatable: false)
+            try await store.checkTimeline()
+            try await ledger.pool.script("update gaia.pull_subsystem set repeatable = false")
+            try await pull.offer("task")
+            let claim = try await pull.claim(session).head()
+            for _ in 0..<2 { #expect(try await ledger.claim(once, by: worker).word == "claimed") }
+            try await ledger.pool.script(Self.move)
+            try await store.checkTimeline()
+            #expect(try await ledger.claim(once, by: worker).word == "ended as indeterminate")
+            #expect(try await pull.settle(claim, .handedBack, by: session) == .indeterminate)
+        }
+    }
+
+    @Test("Numbers do not repeat when many sessions draw the first ones after a change")
+    func concurrentNumbers() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.checkTimeline()
+            for _ in 0..<20 {
+                try await ledger.pool.script(Self.move)
+                try await ledger.store.checkTimeline()
+                let numbers = try await withThrowingTaskGroup(of: [String].self) { group in
+                    for _ in 0..<8 {
+                        group.addTask {
+                            try await ledger.lines(
+                                "select gaia.next_number('gaia.lock_number')::text from generate_series(1, 200)")
+                        }
+                    }
+                    return try await group.reduce([], +)
+                }
+                #expect(Set(numbers).count == numbers.count)
+            }
+        }
+    }
+
     @Test("A job that its worker has abandoned runs again without a crash, unless it must not be repeated")
     func abandoned() async throws {
         try await Ledger.with { ledger in

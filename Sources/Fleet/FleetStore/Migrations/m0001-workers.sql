@@ -1,7 +1,9 @@
 -- Workers: one row per process, however many jobs it runs, so renewing a lease is one update.
 
+create sequence gaia.worker_id;
 create table gaia.worker (
-    id bigint generated always as identity primary key,
+    -- A process keeps its id across a restore, so ids must not repeat, like tokens.
+    id bigint primary key default gaia.next_number('gaia.worker_id'),
     name text not null,
     host text not null,
     process_id integer not null,

@@ -49,8 +49,8 @@ create table gaia.job (
     -- When an operator ran the job again. Its age counts from then.
     replayed_at timestamptz,
     finished_at timestamptz,
-    -- When its message was last known to exist: the leader published it, or a worker reported it. Null after a claim, until the
-    -- leader sees that the job needs a message again. See gaia.queue.
+    -- When the leader published its message, a worker reported it, or the leader saw that the job needs one again. Null after
+    -- a claim. See gaia.queue.
     message_seen_at timestamptz,
 
     output text,
@@ -255,7 +255,9 @@ create function gaia.claimed_state(j gaia.job, wanted text, me bigint, my_epoch 
 language sql stable as $$
     select case
         when wanted = 'cancelled' then 'cancelled'
-        when j.state <> 'running' or (j.worker = me and j.epoch = my_epoch) then 'running'
+        when j.state <> 'running' then 'running'
+        -- This epoch's own claim lost its answer, so the job has not run.
+        when j.worker = me and j.epoch = my_epoch and (j.repeatable or not gaia.may_have_ended(j.token)) then 'running'
         when not j.repeatable then 'indeterminate'
         when j.alone and not gaia.has_survived(j.worker, j.epoch) then 'discarded'
         else 'running'

@@ -39,11 +39,15 @@ with now_leading as (
     returning 1
 ), buckets as (
     -- A full bucket means the same as no row. Buckets that were used in the last minute stay.
-    delete from gaia.limit_bucket b
-    where b.at < now() - interval '1 minute' and exists (select from now_leading)
-      and not exists (
-        select from gaia.limit_rule r
-        where r.name = b.rule and b.ahead - extract(epoch from now() - b.at) > -r.burst / r.rate)
+    delete from gaia.limit_bucket
+    where ctid = any (array(
+        select b.ctid
+        from gaia.limit_bucket b
+        where b.at < now() - interval '1 minute' and exists (select from now_leading)
+          and not exists (
+            select from gaia.limit_rule r
+            where r.name = b.rule and b.ahead - extract(epoch from now() - b.at) > -r.burst / r.rate)
+        for update of b skip locked))
     returning 1
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
@@ -65,7 +69,9 @@ with now_leading as (
         select ctid from gaia.cron_skip where at < now() - interval '90 days' and exists (select from now_leading)
         for update skip locked))
 ), closings as (
-    delete from gaia.limit_closed c where c.until < now() and exists (select from now_leading)
+    delete from gaia.limit_closed
+    where ctid = any (array(
+        select ctid from gaia.limit_closed where until < now() and exists (select from now_leading) for update skip locked))
     returning 1
 )
 select (select count(*) from workers) + (select count(*) from waiters) + (select count(*) from cancellations)

@@ -10,14 +10,16 @@ with published as materialized (
         select from gaia.job j
         where j.subsystem = p.subsystem and j.key = p.key
           -- It was due when it was published, even if the clock has gone back since.
-          and (j.state = 'queued' or j.state in ('scheduled', 'retrying') and j.not_before <= greatest(now(), p.due_at))
+          and (j.state in ('queued', 'running') or j.state in ('scheduled', 'retrying') and j.not_before <= greatest(now(), p.due_at))
           -- Not a new job that has taken the key of the published one.
           and j.payload_hash is not null
+          -- Not a job that a worker has just claimed.
+          and not (j.state = 'running' and gaia.lock_lives(j.worker, j.epoch, null))
         for no key update skip locked
     ) j
 ), queued as (
     update gaia.job j
-    set state = 'queued', not_before = null, message_seen_at = now(),
+    set state = case j.state when 'running' then 'running' else 'queued' end, not_before = null, message_seen_at = now(),
         due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end)
     from locked p
     where j.subsystem = p.subsystem and j.key = p.key

@@ -2,11 +2,6 @@
 -- itself in another server process, tokens continue at the clock's microseconds since 1970. Tokens rise more slowly than that
 -- clock, so the new ones are higher than all that were forgotten, also if one backup is restored twice.
 
--- Where the ledger is now. A failover or a recovery changes the timeline. Restoring a dump changes one of the OIDs.
-create view gaia.server as
-select pg_postmaster_start_time() as started_at, left(pg_walfile_name(pg_current_wal_lsn()), 8) as wal_timeline,
-    (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.job'::regclass::oid as table_oid;
-
 -- One row for each change of gaia.server that the leader has noticed.
 create table gaia.timeline (
     id bigint primary key,
@@ -23,6 +18,11 @@ create table gaia.timeline (
     -- Commits after this time may be lost. Null for 'first' and 'restart'.
     lost_since timestamptz
 );
+
+-- Where the ledger is now. A failover or a recovery changes the timeline. Restoring a dump changes one of the OIDs.
+create view gaia.server as
+select pg_postmaster_start_time() as started_at, left(pg_walfile_name(pg_current_wal_lsn()), 8) as wal_timeline,
+    (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.timeline'::regclass::oid as table_oid;
 
 -- Has one row. PostgreSQL empties unlogged tables after a crash, and leaves them out of base backups.
 create unlogged table gaia.intact (only_row boolean primary key default true check (only_row));
@@ -52,14 +52,19 @@ end $$;
 create function gaia.next_number(counter regclass) returns bigint
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    lowest constant bigint := gaia.token_floor();
+    lowest bigint := gaia.token_floor();
     number bigint := nextval(counter);
 begin
     if number < lowest then
         begin
             -- One at a time, so that nobody sets the sequence back. The bytes of the lock class spell "GAIT".
             perform pg_advisory_xact_lock(1195460948, 0);
-            number := setval(counter, greatest(nextval(counter), gaia.token_floor()));
+            lowest := gaia.token_floor();
+            number := nextval(counter);
+            -- Otherwise another session has jumped, and others may be drawing numbers without the lock.
+            if number < lowest then
+                number := setval(counter, lowest);
+            end if;
             -- Frees the lock now, although the caller's transaction goes on. A rollback does not undo setval.
             raise sqlstate 'GA000';
         exception when sqlstate 'GA000' then
@@ -69,10 +74,11 @@ begin
     return number;
 end $$;
 
--- A worker keeps its id across a restore, so these ids must not repeat either.
-alter table gaia.worker alter id drop identity;
-create sequence gaia.worker_id owned by gaia.worker.id;
-alter table gaia.worker alter id set default gaia.next_number('gaia.worker_id');
+-- Whether a claim with this token is from before a failover or a restore. Then the job may have ended in a commit that was lost.
+create function gaia.may_have_ended(token bigint) returns boolean
+language sql stable as $$
+    select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor)
+$$;
 
 -- Records a change of gaia.server, and returns the new row. The leader calls it before each renewal of its term. So the last
 -- renewal is the last time at which the ledger was certainly complete.
