@@ -71,16 +71,22 @@ extension FleetStore {
     /// What a worker checks all the time.
     ///
     /// - Returns: `server` changes with each failover, restore or restart. If `report` is set, a marker waits for the worker to
-    ///   call ``report(_:by:at:)`` with it.
+    ///   call ``report(_:by:at:returned:)`` with it.
     package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?) {
         let row = try await pool.execute(SQL.server, [.int64(worker)]).only()
         return try (row.get(0), row.get(1))
     }
 
     /// A worker holds the messages of these jobs, and has not claimed them yet.
-    package func report(_ jobs: [JobIdentity], by worker: Int64, at time: PostgresTimestamp) async throws {
+    ///
+    /// - Parameter returned: when it last returned messages to the broker.
+    package func report(
+        _ jobs: [JobIdentity], by worker: Int64, at time: PostgresTimestamp, returned: ContinuousClock.Instant? = nil
+    ) async throws {
         try await noteMessages(of: jobs, for: .zero)
-        try await pool.execute(SQL.messagesReported, [.int64(worker), .timestamp(time)])
+        try await pool.execute(
+            SQL.messagesReported,
+            [.int64(worker), .timestamp(time), returned.map { .int64((.now - $0).milliseconds) } ?? .null])
     }
 
     /// The queues that were ever compared with the ledger.

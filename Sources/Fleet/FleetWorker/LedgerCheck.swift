@@ -32,7 +32,10 @@ extension Worker {
                 let (current, report) = try await store.upkeep(of: owner.worker)
                 // So that the leader does not take the messages that wait here for lost: see `QueueComparison`.
                 if let report {
-                    try await store.report(state.withLock { $0.core?.unclaimed ?? [] }, by: owner.worker, at: report)
+                    let (held, returned) = state.withLock { ($0.core?.unclaimed ?? [], $0.returnedAt) }
+                    try await store.report(
+                        held, by: owner.worker, at: report,
+                        returned: [returned, brokerHints.doubtedAt].compactMap(\.self).max())
                 }
                 if current != server { try await compareLocksAndPermits(owner) }
                 guard current != server || claimsAt <= .now else { continue }
@@ -90,9 +93,14 @@ extension Worker {
 final class BrokerHints: Sendable {
     /// Subsystems whose messages may be lost, and the last marker of each queue.
     private let state = Mutex<(doubts: Set<String>, markers: [JobQueue: QueueMarker])>(([], [:]))
+    private let lastDoubt = Mutex<ContinuousClock.Instant?>(nil)
     let wakeUp = AsyncSignal()
 
+    /// When a subscription or the connection last broke. That returns messages to their queue, if it still exists.
+    var doubtedAt: ContinuousClock.Instant? { lastDoubt.withLock { $0 } }
+
     func doubt(_ subsystems: [String]) {
+        lastDoubt.withLock { $0 = .now }
         state.withLock { $0.doubts.formUnion(subsystems) }
         wakeUp.notify()
     }

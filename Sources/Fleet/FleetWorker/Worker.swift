@@ -45,6 +45,8 @@ public final class Worker: Service {
         /// Nil until the worker is registered.
         var core: WorkerCore?
         var end: WorkerCore.End?
+        /// When the core last returned messages to the broker.
+        var returnedAt: ContinuousClock.Instant?
     }
     let state = Mutex(State())
     /// Finishes when the core has ended.

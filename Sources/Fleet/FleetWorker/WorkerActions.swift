@@ -19,6 +19,7 @@ extension Worker {
                 // The order of these matters, so they are performed under the lock, before the next event.
                 case .consume(let subsystem, let slots): consume(subsystem, slots: slots)
                 case .end(let end): state.end = end
+                case .requeue: state.returnedAt = .now
                 default: break
                 }
             }

@@ -143,7 +143,10 @@ extension JobCommand {
                 }
                 switch answer {
                 case .cancelled: Terminal.print("\(identity) is cancelled")
-                case .requested: Terminal.print("\(identity) is running; its handler was told to stop")
+                case .requested:
+                    Terminal.print(
+                        "\(identity) has been claimed; it is cancelled when its handler stops, or when another worker takes it"
+                    )
                 case .noted:
                     Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
                 case .finished:

@@ -76,6 +76,19 @@ struct LostMessageTests {
         }
     }
 
+    @Test("A marker does not count if a worker has returned messages since, as it does for a pause")
+    func returnedMessages() async throws {
+        try await Ledger.with { ledger in
+            let (store, worker) = (ledger.store, try await ledger.worker())
+            try await publish(["k"], in: ledger)
+            try await store.passed(marker(ledger))
+            let time = try await eventually("a report to be due") { try await store.upkeep(of: worker.worker).report }
+            try await store.report([], by: worker.worker, at: time, returned: .now)
+            #expect(try await store.confirmMarkers() == 0)
+            #expect(try await scan(ledger) == [])
+        }
+    }
+
     @Test("A marker that is forged, from the future, or from before the clock was set back proves nothing")
     func falseMarkers() async throws {
         try await Ledger.with { ledger in
