@@ -146,7 +146,8 @@ let package = Package(
         clients.system("COpenSSL", "openssl", "libssl-dev"),
         clients.c("CFiles", links: ["crypto", "expat", "z"]),
         clients.c("CLinux"),
-        clients.library("SystemThreads", ["CLinux"]),
+        clients.library("DurationText"),
+        clients.library("SystemThreads", ["CLinux", "DurationText"]),
         clients.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
         clients.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
         clients.library("AddressPolicy"),
@@ -183,7 +184,7 @@ let package = Package(
 
         // MARK: Fleet: jobs, queues, the ledger, workers and dispatchers.
 
-        fleet.library("FleetModel"),
+        fleet.library("FleetModel", ["DurationText"]),
         fleet.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
         fleet.library("FleetBroker", ["FleetModel", "FleetObservability", "AMQPClient", log]),
         fleet.library(

@@ -1,4 +1,5 @@
 import CLinux
+@_exported import DurationText
 import Glibc
 
 /// # SystemThreads

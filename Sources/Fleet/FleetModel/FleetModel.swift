@@ -1,3 +1,5 @@
+@_exported import DurationText
+
 /// # FleetModel
 ///
 /// Everything you need to write a job: its parameters, its handler, and what the handler can return or throw.

@@ -36,6 +36,7 @@ package struct PrintableText: Sendable, Equatable, ExpressibleByStringInterpolat
 
         package mutating func appendLiteral(_ literal: String) { text += literal }
         package mutating func appendInterpolation(_ value: some Any) { text += escaped("\(value)") }
+        package mutating func appendInterpolation(_ duration: Duration) { text += duration.text }
         package mutating func appendInterpolation(_ printable: PrintableText) { text += printable.description }
     }
 

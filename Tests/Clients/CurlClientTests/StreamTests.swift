@@ -185,7 +185,7 @@ extension ServerTests {
                         }
                         #expect(error?.kind == .timeout)
                         #expect(
-                            error?.message.contains("no data received for \(limit / .seconds(1)) seconds") == true,
+                            error?.message.contains("no data received for \(limit)") == true,
                             "\(error.debugDescription)")
                         return recorder.body.count == mib << 20
                     }

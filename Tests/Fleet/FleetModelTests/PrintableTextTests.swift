@@ -18,6 +18,20 @@ struct PrintableTextTests {
         #expect(PrintableText.escaped(text) == expected)
     }
 
+    @Test(
+        "A duration is rounded in every kind of text",
+        arguments: [
+            (0, "0 s"), (0.0204, "20 ms"), (0.25, "250 ms"), (0.8883014569999998, "0.9 s"), (0.96, "1 s"),
+            (-4.52, "-4.5 s"),
+            (9.97, "10 s"), (99.4, "99 s"), (150, "2 min 30 s"), (3_599.7, "1 h"), (5_400, "1 h 30 min"),
+            (187_200, "2 d 4 h"),
+        ] as [(Double, String)])
+    func durations(_ seconds: Double, _ expected: String) {
+        let duration = Duration.seconds(seconds)
+        #expect("\(duration)" == expected)
+        #expect(("\(duration)" as PrintableText).description == expected)
+    }
+
     @Test("Interpolated values cannot start a new line, but literals can")
     func interpolation() {
         let value = "a\nb"
