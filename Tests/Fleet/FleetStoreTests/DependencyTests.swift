@@ -269,7 +269,9 @@ struct DependencyTests {
                     job: Self.job("k\($0)"), payload: #"{"n":1}"#, delay: .zero, after: ["test/k\(($0 + 1) % length)"])
             }
             let answers = try await ledger.store.schedule(ring)
-            #expect(answers == Array(repeating: .scheduled, count: length - 1) + [.cycle])
+            #expect(answers == Array(repeating: .upstreamNotAdded, count: length - 1) + [.cycle])
+            #expect(try await ledger.lines("select key from gaia.job") == [])
+            #expect(try await ledger.store.schedule(Array(ring.dropLast())).allSatisfy { $0 == .scheduled })
             let error = await #expect(throws: PostgresError.self) {
                 try await ledger.pool.script(Self.enqueueSQL("k\(length - 1)", after: #"["test/k0"]"#))
             }

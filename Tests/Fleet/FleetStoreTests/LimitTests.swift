@@ -127,6 +127,13 @@ struct LimitTests {
             let (one, two, three) = (
                 try await ledger.worker("one"), try await ledger.worker("two"), try await ledger.worker("three")
             )
+            // A report counts for a second. These count for the whole test.
+            try await ledger.pool.script(
+                """
+                create function later() returns trigger language plpgsql
+                as $$ begin new.told_at := new.told_at + interval '1 hour'; return new; end $$;
+                create trigger later before insert or update on gaia.limit_permit for each row execute function later();
+                """)
             try await ledger.store.setLimit("n", rate: nil, concurrency: 10)
             #expect(try await ledger.share("n", used: 0, wanted: 15, turn: 1, by: one) == .share(10))
             #expect(try await ledger.share("n", used: 0, wanted: 4, turn: 1, by: two) == .share(0))
