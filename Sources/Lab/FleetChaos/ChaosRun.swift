@@ -158,6 +158,9 @@ public struct ChaosRun: Sendable {
     {
         let amqp = try AMQPConfiguration(url: stack.environment["GAIA_AMQP_URL"] ?? "")
         let url = stack.database.url
+        // After a restart of the database, all processes log in at once. If a slow machine needs longer than the timeout for that,
+        // they all start again, for ever.
+        let patientURL = "\(url)?connect_timeout=\(ChaosOptions.patience.components.seconds)"
         guard let databasePort = url.split(separator: ":").last?.split(separator: "/").first.flatMap({ Int($0) }) else {
             throw ChaosError("the database URL has no port")
         }
@@ -182,7 +185,7 @@ public struct ChaosRun: Sendable {
                     let hosts = ports.map { "127.0.0.1:\($0)" }.joined(separator: ",")
                     return "amqp://\(amqp.user):\(amqp.password)@\(hosts)/?heartbeat=5"
                 },
-                databaseURL: { url.replacing(":\(databasePort)/", with: ":\($0)/") }, logs: logs, clock: clock)
+                databaseURL: { patientURL.replacing(":\(databasePort)/", with: ":\($0)/") }, logs: logs, clock: clock)
         }
         var workers: [Supervisor] = []
         for number in 1...options.workers {
@@ -272,7 +275,7 @@ public struct ChaosRun: Sendable {
             onInjection: { fault in last.withLock { $0 = fault } })
         var database = try PostgresConfiguration(url: stack.database.url)
         database.applicationName = "chaos producer"
-        database.acquireTimeout = .seconds(5)
+        (database.acquireTimeout, database.connectTimeout) = (.seconds(5), ChaosOptions.patience)
         let producers = Producers(
             workload: workload, amqp: observer.amqp, database: database, clock: clock, journal: Producers.Journal(),
             logger: logger)

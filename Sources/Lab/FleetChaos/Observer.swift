@@ -25,6 +25,7 @@ struct Observer: Sendable {
         var database = try PostgresConfiguration(url: url)
         (database.applicationName, database.poolSize) = (applicationName, poolSize)
         (database.statementTimeout, database.lockTimeout) = (ChaosOptions.patience, ChaosOptions.patience)
+        (database.connectTimeout, database.acquireTimeout) = (ChaosOptions.patience, ChaosOptions.patience)
         database.backoff.max = .seconds(1)
         return database
     }

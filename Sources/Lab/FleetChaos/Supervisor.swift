@@ -118,7 +118,9 @@ final class Supervisor: Sendable {
                     executable: command[0],
                     arguments: command.dropFirst() + ["--name", "\(name).\(state.generation)"],
                     environment: environment.merging(state.launchOptions.environment) { $1 },
-                    output: .file(state.launchOptions.log ?? logFile))
+                    output: .file(state.launchOptions.log ?? logFile),
+                    // Linux can share the processor by session, and each process of PostgreSQL has its own.
+                    ownSession: true)
                 state.child = child
                 return child
             }
