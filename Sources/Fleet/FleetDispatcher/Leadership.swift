@@ -113,7 +113,7 @@ struct Leadership: Sendable {
     @discardableResult
     private func checkTimeline() async throws -> Bool {
         guard let change = try await store.checkTimeline() else { return false }
-        logger.warning("\(change.text) Jobs that the ledger still has are finished; see docs/operations.md")
+        logger.warning("\(change.text) Unfinished jobs in the ledger will run, even if they have run since.")
         return change.cause != .crash
     }
 

@@ -99,14 +99,14 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .warning, change.text,
-                    "jobs from that time can run again, or be missing; enqueue the missing ones again"))
+                    "jobs that have run since then can run again; enqueue missing jobs again"))
         }
         if let lost = snapshot.ledger.content?.overview.lostMessages, lost > 0 {
             alarms.append(
                 Alarm(
                     .warning,
-                    "The leader found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
-                    "if the broker has lost a queue, enqueue the jobs again that were only there"))
+                    "The leader has recently found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
+                    "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again"))
         }
         return alarms
     }
@@ -177,7 +177,7 @@ struct AlarmRules {
             "to see that job: gaia cron show \($0)"
         }
         add(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks")) {
-            "to see why: gaia cron show \($0); to run it now: gaia cron run \($0)"
+            "to see why: gaia cron show \($0)"
         }
         return alarms
     }

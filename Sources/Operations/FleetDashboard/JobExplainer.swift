@@ -179,8 +179,8 @@ package struct JobExplainer: Sendable {
             ?? "It waits for its message."
         let check =
             leads
-            ? "If the message is lost, the leader will find that out."
-            : "There is no leader to check that it is not lost."
+            ? "If its message is lost, the leader publishes it again."
+            : "No dispatcher leads, so a lost message is not replaced: start gaia dispatcher."
         return (queue.cause, "\(seen) \(queue.sentence) \(check)")
     }
 
@@ -297,7 +297,7 @@ package struct JobExplainer: Sendable {
         } else if let at = job.notBefore, job.scheduledReason != "held" {
             events.append(JobExplanation.Event(at: at, what: "can run"))
         }
-        if let at = job.deadlineAt {
+        if let at = job.deadlineAt, job.isLate || !job.state.isFinal {
             events.append(JobExplanation.Event(at: at, what: job.isLate ? "deadline passed" : "deadline"))
         }
         return events.sorted { $0.at < $1.at }

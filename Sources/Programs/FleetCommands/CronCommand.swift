@@ -205,7 +205,8 @@ struct CronCommand: AsyncParsableCommand {
                 if json { return Terminal.print(try Terminal.json(View(record, ticks))) }
                 let facts =
                     record.facts + [
-                        ("payload", record.payload), ("next", record.nextAt), ("last", record.lastAt ?? "-"),
+                        ("payload", record.payload), ("next", record.paused ? "-" : record.nextAt),
+                        ("last", record.lastAt ?? "-"),
                     ]
                 Terminal.print(Terminal.table(["schedule", record.name], facts.map { [$0.0, $0.1] }))
                 if ticks.isEmpty { return }

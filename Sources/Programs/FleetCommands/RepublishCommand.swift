@@ -43,7 +43,8 @@ extension JobCommand {
                         isComplete = try await Self.compare(store, settings, within: .seconds(timeout ?? 30))
                     }
                     if try await store.leader()?.leads != true {
-                        Terminal.print("no dispatcher leads, so nothing is published yet; start one: gaia dispatcher")
+                        Terminal.print(
+                            "no dispatcher leads, and only the leader publishes jobs; start one: gaia dispatcher")
                     }
                     if !isComplete { throw ProcessFailure(.workFailed, "not all queues could be checked") }
                 }
@@ -92,7 +93,7 @@ extension JobCommand {
             var open = Set(marks.filter { $1 == .pending }.keys)
             let end = ContinuousClock.now + limit
             while !open.isEmpty, .now < end {
-                progress.show("waiting for the workers of \(open.map(\.name).sorted().joined(separator: ", "))")
+                progress.show("checking \(open.map(\.name).sorted().joined(separator: ", "))")
                 try await Task.sleep(for: .milliseconds(200))
                 try await store.confirmMarkers()
                 open.subtract(

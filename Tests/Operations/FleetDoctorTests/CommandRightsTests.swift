@@ -127,7 +127,9 @@ private struct Bench {
 
     /// Whether the command had the permissions it needs. Some commands find nothing to work on here.
     static func isDone(_ command: String, _ status: ChildProcess.ExitStatus) -> Bool {
-        if command.hasPrefix("gaia job resolve") { return status == .exited(65) }
+        if command.hasPrefix("gaia job resolve") || command.hasPrefix("gaia job republish") {
+            return status == .exited(65)
+        }
         if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory drop-model") {
             return status == .exited(66)
         }

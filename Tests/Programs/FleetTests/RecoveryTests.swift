@@ -104,7 +104,7 @@ struct ComparisonTests {
             try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
             try await fleet.addWorker([Work.definition(Recorder())])
             run = try await fleet.gaia("job", "explain", "k-1")
-            #expect(run.output.contains("no leader to check that it is not lost"), "\(run)")
+            #expect(run.output.contains("a lost message is not replaced"), "\(run)")
             run = try await fleet.gaia("job", "republish", "--timeout", "3600")
             #expect(
                 run.output.contains("gaia.jobs.test: 3 without a message") && run.output.contains("no dispatcher"),

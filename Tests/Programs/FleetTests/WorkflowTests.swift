@@ -148,13 +148,13 @@ struct WorkflowTests {
             return states.joined(separator: " ")
         }
         try await TestFleet.use(dispatchers: 1, definitions: [counting]) { fleet in
-            let broken = ["corrected", "dropped"].map {
-                #"{"type": "test.work.v1", "key": "\#($0)", "payload": {"text": 1}}"#
-            }
+            // As messages. In the request they would be written to the ledger, and discarded there.
+            try await fleet.enqueue(
+                ["corrected", "dropped"].map { Job(type: Work.type, key: $0, payload: Array(#"{"text": 1}"#.utf8)) })
             let all = ["corrected", "dropped", "good"].map { #"{"job": "test/\#($0)", "always": true}"# }.joined(
                 separator: ",")
             try await request(
-                broken + [
+                [
                     workJSON("good", "a"), workJSON("last", "a", #", "after": [\#(all)]"#),
                     workJSON("x", "a", #", "after": ["test/corrected"]"#),
                     workJSON("y", "a", #", "after": ["test/dropped"]"#),

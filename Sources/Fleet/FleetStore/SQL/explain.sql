@@ -3,7 +3,7 @@
 select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as not_before, j.not_before <= now() as may_run,
     (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
     j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
-    j.deadline_at, j.deadline_at <= now() as is_late,
+    j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
     j.crashes, j.urgent, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
     j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
     w.name as worker, w.state as worker_state,

@@ -21,7 +21,7 @@ with replay as materialized (
     where (select count(*) from locked) > 0 and gaia.replay(subsystem, key) = 'replayed'
 )
 update gaia.group_replay g
-set state = case when exists (select from locked) or g.replayed < g.jobs_max and exists (
+set state = case when exists (select from locked) or (g.replayed < g.jobs_max) is not false and exists (
             select from gaia.discarded_job d join gaia.job j using (subsystem, key)
             where d.fingerprint = g.fingerprint and d.at < g.cutoff)
         then 'running' else 'done' end,
