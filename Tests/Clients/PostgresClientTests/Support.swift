@@ -126,7 +126,11 @@ extension PostgresPool {
     /// Whether a session of this database waits for the advisory lock `key`.
     func someoneWaits(forLock key: Int64) async throws -> Bool {
         let rows = try await execute(
-            sql("select 1 from pg_locks where locktype = 'advisory' and not granted and objid = $1::int8::oid"),
+            sql(
+                """
+                select 1 from pg_locks join pg_stat_activity using (pid)
+                where datname = current_database() and locktype = 'advisory' and not granted and objid = $1::int8::oid
+                """),
             [.int64(key)])
         return !rows.isEmpty
     }

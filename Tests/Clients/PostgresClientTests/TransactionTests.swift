@@ -139,7 +139,9 @@ struct TransactionTests {
                 async let statement = failure { try await pool.execute(insert, [.int32(1)]) }
                 try await eventually("the commit waits") { try await pool.someoneWaits(forLock: 77) }
                 try await pool.execute(
-                    sql("select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and not granted"))
+                    sql(
+                        "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and wait_event = 'advisory'"
+                    ))
                 #expect(try await statement.kind == .outcomeUnknown)
                 try await holder.execute(sql("select pg_advisory_unlock(77)"))
             }

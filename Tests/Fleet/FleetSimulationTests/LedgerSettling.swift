@@ -97,7 +97,8 @@ extension LedgerModel {
 
     /// read-back.sql: reads what an earlier try wrote with this token.
     func readBack(_ completion: ModelCompletion) -> JobRow? {
-        guard let row = jobs[completion.key], row.token == completion.token, row.state != .running else { return nil }
+        guard let row = jobs[completion.key], row.owner != nil, row.token == completion.token, row.state != .running
+        else { return nil }
         return row
     }
 

@@ -22,6 +22,7 @@ struct TimelineTests {
                 let owned = try await ledger.own("k", by: worker)
                 let claim = try await pull.claim(session).head()
                 try await pull.settle(claim, .handedBack, by: session)
+                try await pull.passAffinityWait()
                 let lock = try #require(try await store.tryLock("l", holder: "h", lease: .seconds(3_600)))
                 _ = try await store.unlock("l", token: lock)
                 return [owned.token, claim.token, lock, try await ledger.worker().worker]

@@ -116,7 +116,7 @@ struct RightsTests {
                 .declare("gaia.wait.other"), .deleteExchange("gaia.jobs"),
                 .bind("gaia.enqueue", "gaia.jobs"), .get("gaia.jobs.gaia"), .get("gaia.dead"),
                 .purge("gaia.jobs.gaia"),
-            ], ["gaia.results", "gaia.unroutable"]
+            ], ["gaia.parked", "gaia.unroutable"]
         ),
         .web: (
             [
