@@ -106,13 +106,14 @@ extension FleetStore {
                     values ('floor', 'floor', 1, 'floor', '{gaia}', 1, now() + interval '1 day') returning id, epoch
                     """)
         ).only()
+        let (id, epoch): (Int64, Int32) = try (worker.get("id"), worker.get("epoch"))
         let type = NoopParameters.type.name
         func repeated(_ value: String) -> String { "array_fill(\(value), array[cardinality($1::text[])])" }
         let nothing = repeated("null::text")
         let claim = Self.filled(
             SQL.claim.sql,
             [
-                "\(try worker.get("id", as: Int64.self))", "\(try worker.get("epoch", as: Int32.self))",
+                "\(id)", "\(epoch)",
                 repeated("'gaia'::text"), "$1::text[]", repeated("'\(type)'::text"), repeated("'{}'::text"), nothing,
                 nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("null::int8"), repeated("true"),
                 nothing,
@@ -123,6 +124,7 @@ extension FleetStore {
             [
                 repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'succeeded'::text"),
                 repeated("'null'::text"), nothing, repeated("null::int8"), repeated("true"),
+                repeated("\(id)::int8"), repeated("\(epoch)::int4"),
             ])
         return FloorStatements(claim: claim, complete: complete)
     }

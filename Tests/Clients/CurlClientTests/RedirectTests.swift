@@ -75,7 +75,7 @@ extension ServerTests {
                         ]
                         let headers =
                             names.map { (name: $0, value: "secret") } + [
-                                (name: "Host", value: "first.example"), ("X-Kept", "yes"),
+                                (name: "Host", value: "first.example"), ("Accept-Language", "fr"),
                             ]
                         let there = second.url(comesBack ? "/redirect?to=\(first.url("/echo"))" : "/echo")
                         let echo = try Echo(
@@ -84,7 +84,7 @@ extension ServerTests {
                                     url: first.url("/redirect?to=\(there)"), headers: headers, followRedirects: 2)))
                         for name in names { #expect(echo.values(name).isEmpty) }
                         #expect(echo.values("Host") == ["127.0.0.1:\(comesBack ? first.port : second.port)"])
-                        #expect(echo.values("X-Kept") == ["yes"])
+                        #expect(echo.values("Accept-Language") == ["fr"])
                     }
                 }
             }
