@@ -200,7 +200,11 @@ struct CrashTests {
                     #expect(reply.attempt == 1)
                     try first.signal(SIGCONT)
                     gate.open()
-                    #expect(try await first.awaitOutput(containing: "epoch 3 claims jobs again", within: testTimeout))
+                    try await eventually("a new epoch") {
+                        // Its own lease is long, so it must be asked to renew it.
+                        try await fleet.store.askForReports()
+                        return first.capturedOutput.contains("epoch 3 claims jobs again")
+                    }
                     #expect(try await second.stop(grace: testTimeout) == .exited(0))
                     try await fleet.enqueue([call(target, "next")])
                     #expect(try await fleet.mailbox.reply("next").outcome == "succeeded")
