@@ -296,9 +296,15 @@ struct OutageTests {
             try await ProgramGroup.use(environment: place.environment) { programs in
                 var pages: [String: AdminPage] = [:]
                 for name in ["lost", "busy"] {
-                    let settings = ["GAIA_WORKER_SLOTS_DEFAULT": "1", "GAIA_WORKER_LEND_SLOTS": "false"]
+                    let settings = ["GAIA_WORKER_SLOTS_DEFAULT": "2", "GAIA_WORKER_LEND_SLOTS": "false"]
                     let worker = try await programs.serve("worker", name, AdminPage.listening.merging(settings) { $1 })
                     pages[name] = try await AdminPage(of: worker)
+                    guard name == "lost" else { continue }
+                    // A worker without a job renews its subscription from time to time, and could do that before it notices.
+                    try await TestFleet.use(place, workers: 0) { fleet in
+                        try await fleet.enqueue([Job(NoopParameters(ms: 300_000), key: "first")])
+                        try await eventually("the job to run") { try await fleet.job("first")?.state == "running" }
+                    }
                 }
                 let (lost, busy) = (try #require(pages["lost"]), try #require(pages["busy"]))
                 for page in [lost, busy] {
