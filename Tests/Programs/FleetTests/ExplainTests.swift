@@ -15,7 +15,7 @@ struct ExplainTests {
     @Test("All times of a job have one form, whatever time zone the session had that wrote them")
     func times() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
-            try await fleet.place.withPool { try await $0.script(
+            try await fleet.store.pool.script(
                 """
                 begin; set local timezone = 'Asia/Kolkata';
                 select gaia.enqueue('test.work.v1', '{}', 'one', delay => '1 hour'); select gaia.cancel('test', 'one'); commit
@@ -161,8 +161,8 @@ struct ExplainTests {
             #expect(busy.cause == "running" && busy.sentence.contains("25 % done (a quarter)"), "\(busy)")
             // The worker gives up on a cancelled handler after a few seconds. It reads only recent requests, so with an
             // old one the job stays as it is, however long the command takes.
-            try await fleet.place.withPool { try await $0.script(
-                "insert into gaia.cancellation values ('test', 'deaf', now() - interval '1 hour', 'enough')") }
+            try await fleet.store.pool.script(
+                "insert into gaia.cancellation values ('test', 'deaf', now() - interval '1 hour', 'enough')")
             let told = try await explain(fleet, "deaf")
             #expect(told.cause == "cancelling" && told.sentence.contains("enough"), "\(told)")
             gate.open()
