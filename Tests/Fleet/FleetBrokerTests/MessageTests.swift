@@ -272,7 +272,8 @@ struct AnswerTests {
     }
 
     @Test(
-        "An event tells what happened, and has its own id", arguments: [JobEvent.Kind.retrying, .discarded, .indeterminate])
+        "An event tells what happened, and has its own id",
+        arguments: [JobEvent.Kind.retrying, .discarded, .indeterminate])
     func event(_ kind: JobEvent.Kind) throws {
         struct Event: Decodable {
             struct Content: Decodable {

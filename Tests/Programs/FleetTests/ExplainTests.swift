@@ -139,7 +139,7 @@ struct ExplainTests {
                 await gate.passIgnoringCancellation()
                 return ""
             }
-            return try await context.withLock("printer") { _ in
+            return try await context.withLock("printer", within: testTimeout) { _ in
                 try await gate.pass()
                 return work.text
             }
