@@ -117,6 +117,16 @@ extension Plan {
         }
     }
 
+    /// The same plan with a database clock that is set back and forth all the time, so that it also goes back in the few
+    /// milliseconds between the publishing of a due job and its claim.
+    func withUnsteadyClock() -> Plan {
+        var plan = self
+        for step in Int64(0)..<400 {
+            plan.faults.append(Fault(at: step * 10, length: 0, kind: .setClock(by: step % 2 == 0 ? -500 : 500)))
+        }
+        return plan
+    }
+
     /// Several workers have repeats of one job, cannot reach the database, and then die. The broker is also down for a moment.
     private mutating func loseRepeats(_ random: inout SplitMix64) {
         let key = Int.random(in: jobs.indices, using: &random)
