@@ -1,6 +1,6 @@
 /// # DurationText
 ///
-/// The one form in which errors, log lines and commands write a duration. Swift's own is `0.8883014569999998 seconds`.
+/// Formats a duration for errors, log lines and commands. Without it, Swift prints `0.8883014569999998 seconds`.
 ///
 /// `FleetModel` and `SystemThreads` export this module, so `"\(duration)"` has this form in all targets of the package.
 extension Duration {

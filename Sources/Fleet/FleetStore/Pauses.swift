@@ -15,7 +15,7 @@ public struct Pauses: Sendable, Equatable {
     private let scopes: Set<String>
     private let searched: Set<String>
 
-    /// - Parameter searched: paused subsystems in which a job was just cancelled.
+    /// - Parameter searched: paused subsystems that have a recently cancelled job.
     public init(_ scopes: some Sequence<String> = [], searched: Set<String> = []) {
         (self.scopes, self.searched) = (Set(scopes), searched)
     }

@@ -1,4 +1,5 @@
--- The paused subsystems among these in which a job was cancelled: during the pause, or before it if the job has not arrived yet.
+-- Returns the given subsystems that are paused and have a cancelled job. A request counts if it was made during the pause, or
+-- if it was made earlier and its job has not arrived yet.
 -- $1 subsystems, $2 the age of the oldest request in ms
 select distinct s.name
 from unnest($1::text[]) as s (name)

@@ -1,5 +1,5 @@
 -- The broker has confirmed these messages. Deletes their scheduled rows, except rows that have a new time by now. It waits for no
--- lock. A job that is locked keeps its state, in which it can be claimed too. A scheduled row that is locked is published again.
+-- lock. A locked job keeps its state, and a worker can still claim it. A locked scheduled row stays and is published again.
 -- $1 term; $2 subsystems, $3 keys, $4 due times
 with published as materialized (
     select * from unnest($2::text[], $3::text[], $4::timestamptz[]) as p (subsystem, key, due_at)
