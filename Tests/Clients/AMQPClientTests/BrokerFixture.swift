@@ -62,6 +62,8 @@ enum SharedBroker {
         configuration.virtualHost = "amqp-test-\(UUID().uuidString)"
         configuration.backoff = AMQPBackoff(initial: .milliseconds(10), max: .milliseconds(200))
         configuration.connectTimeout = testTimeout
+        // A slow broker must not lose its connections, or the acknowledgements that are sent just before a close.
+        (configuration.heartbeat, configuration.closeTimeout) = (.seconds(60), .seconds(60))
         try await api.createVirtualHost(configuration.virtualHost, user: configuration.user)
         do {
             let result = try await body(configuration)

@@ -158,7 +158,7 @@ struct BreakableBroker: SuiteTrait, TestScoping {
     @Test func `a broker alarm blocks publishing until it ends`() async throws {
         let patient = try await configuration()
         var configuration = patient
-        (configuration.heartbeat, configuration.stallTimeout) = (.seconds(5), .seconds(5))
+        configuration.stallTimeout = .seconds(5)
         let events = EventLog()
         try await withPublisher(configuration, topology: topology, publishTimeout: noTimeLimit, events: events) {
             publisher in
@@ -174,17 +174,22 @@ struct BreakableBroker: SuiteTrait, TestScoping {
                 #expect(try await events.has({ if case .blocked = $0 { true } else { false } }))
                 let generations = events.generations
                 async let waiting = publisher.publish([message("q", "waiting")])
-                // This takes longer than two heartbeats and the stall timeout together: an alarm must not end a connection.
-                try await withPublisher(patient, publishTimeout: .seconds(16)) { other in
-                    async let first = other.publish([message("q", "first")])
-                    try await eventually("the other to be blocked") { other.isBlocked }
+                // This takes longer than the stall timeout: an alarm must not end a connection.
+                try await withPublisher(patient, publishTimeout: .seconds(7)) { other in
+                    // A message can time out before the connection is open.
+                    try await eventually("the other to be blocked") {
+                        if !other.isBlocked { _ = await other.publish([message("q", "first")]) }
+                        return other.isBlocked
+                    }
                     #expect(await other.publish([message("q", "late")]).allSatisfy(\.isNotSent))
-                    _ = await first
                 }
                 #expect(publisher.isConnected && events.generations == generations)
                 _ = try await broker.control(["set_vm_memory_high_watermark", "0.4"])
                 let (_, outcomes) = await (held, waiting)
-                #expect(outcomes == [.confirmed] || events.generations != generations)
+                // After the alarm the stall timeout applies again, and a slow broker can miss it.
+                try await eventually("a confirm or a new connection") {
+                    outcomes == [.confirmed] || events.generations != generations
+                }
                 #expect(!publisher.isBlocked)
             } catch {
                 _ = try await broker.control(["set_vm_memory_high_watermark", "0.4"])

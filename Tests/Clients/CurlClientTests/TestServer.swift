@@ -143,6 +143,16 @@ struct Echo: Decodable {
 extension CurlRequest {
     /// Takes precedence over the initializer with default values, so a request of a test has no time limit unless it names one.
     init(url: String) { self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit) }
+
+    /// The same with TLS, whose handshake counts towards the connect timeout.
+    init(url: String, tls: CurlTLSOptions) {
+        self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit, tls: tls)
+    }
+
+    /// The same with redirects.
+    init(url: String, followRedirects: Int) {
+        self.init(url: url, timeout: noTimeLimit, connectTimeout: noTimeLimit, followRedirects: followRedirects)
+    }
 }
 
 extension CurlResponse {

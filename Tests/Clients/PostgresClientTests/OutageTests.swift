@@ -41,7 +41,7 @@ struct OutageTests {
                     .count
             }
             let listener = PostgresListener(
-                configuration: try PostgresConfiguration(url: later), channels: ["jobs"], logger: quietLogger())
+                configuration: try patientConfiguration(later), channels: ["jobs"], logger: quietLogger())
             async let listening: Void = listener.run()
             try await eventually("the listener tries again") { try refusals() >= 2 }
             _ = try await server.createDatabase(name)

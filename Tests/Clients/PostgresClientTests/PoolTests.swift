@@ -203,7 +203,7 @@ struct PoolTests {
         let server = try sharedServerURL()
         let wrongPassword = server.replacing(try Regex("//[^@]*@"), with: "//gaia:gewiss-falsch@")
         for (wrong, states) in [(wrongPassword, ["28P01"]), (url(server, database: "there_is_none"), ["3D000"])] {
-            let pool = PostgresPool(configuration: try PostgresConfiguration(url: wrong), logger: quietLogger())
+            let pool = PostgresPool(configuration: try patientConfiguration(wrong), logger: quietLogger())
             async let running = failure { try await pool.run() }
             async let waiting = failure { try await pool.execute(sql("select 1")) }
             for error in [try await running, try await waiting] {

@@ -17,7 +17,7 @@ struct RealLedger: Sendable {
 
     static func with(_ body: @Sendable (RealLedger) async throws -> Void) async throws {
         try await TestStack.shared().withDatabase {
-            try await serve(FleetStore.keyed(try PostgresConfiguration(url: $0)), body)
+            try await serve(FleetStore.keyed(try PostgresConfiguration(url: $0).patient), body)
         }
     }
 

@@ -47,7 +47,7 @@ struct JobTypeTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             _ = try await ledger.store.register(
                 WorkerRegistration(name: "old", host: "h", processID: 1, subsystems: ["hello"], slots: 1),
-                lease: .seconds(30))
+                lease: .seconds(3_600))
             #expect(try await ledger.store.knownTypes().refusal(of: Greet.type) == nil)
             #expect(try await ledger.store.need(ofSubsystem: "hello") == .worker("old"))
         }

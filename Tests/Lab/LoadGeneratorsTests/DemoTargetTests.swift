@@ -168,7 +168,9 @@ struct DemoTargetTests {
         func callAsFunction(_ key: String?, body: [UInt8]? = nil) async throws -> CurlResponse {
             let headers = key.map { [(name: "Idempotency-Key", value: $0)] } ?? []
             return try await client.perform(
-                CurlRequest(method: "POST", url: url("/effect"), headers: headers, body: body))
+                CurlRequest(
+                    method: "POST", url: url("/effect"), headers: headers, body: body, timeout: testTimeout,
+                    connectTimeout: testTimeout))
         }
 
         func counts(keys: Bool) async throws -> DemoCounts {

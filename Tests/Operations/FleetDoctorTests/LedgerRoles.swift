@@ -64,7 +64,7 @@ struct LedgerRoles: Sendable {
     }
 
     func database(_ part: Part) throws -> PostgresConfiguration {
-        var configuration = try PostgresConfiguration(url: url(part))
+        var configuration = try PostgresConfiguration(url: url(part)).patient
         configuration.poolSize = 2
         return configuration
     }

@@ -75,9 +75,11 @@ struct CPUProfilerTests {
                 // The thread keeps running while the profiler resolves names. That time has no samples.
                 let first = try burner.processorTime
                 var during = 0.0
-                while case let latest = try burner.processorTime, .now < end {
+                try await eventually("the time of the profile to pass") { () throws -> Bool in
+                    let latest = try burner.processorTime
+                    guard ContinuousClock.now < end else { return true }
                     during = latest - first
-                    try await Task.sleep(for: .milliseconds(50))
+                    return false
                 }
                 let taken = (try await profile.value, during, try burner.processorTime - before)
                 return during > 0.2 ? taken : nil

@@ -21,7 +21,7 @@ struct TestSchool {
 
     static func use(_ storage: Storage = .partitions, _ body: (TestSchool) async throws -> Void) async throws {
         func open(_ url: String) async throws {
-            try await withPool(FleetStore.keyed(try PostgresConfiguration(url: url))) { pool in
+            try await withPool(FleetStore.keyed(try PostgresConfiguration(url: url).patient)) { pool in
                 if storage == .hypertable {
                     try await pool.script("create extension if not exists timescaledb")
                     try await FleetStore(pool: pool).migrate()
@@ -35,7 +35,7 @@ struct TestSchool {
             return try await TestStack.shared().withDatabase { try await open($0) }
         }
         let name = TestStack.newName()
-        try await withPool(try PostgresConfiguration(url: url)) { server in
+        try await withPool(try PostgresConfiguration(url: url).patient) { server in
             try await server.script("create database \(name) template template0")
             await #expect(throws: Never.self) { try await open(url[...slash] + name) }
             try await server.script("drop database \(name) with (force)")

@@ -7,7 +7,8 @@ import Glibc
 
 let pool = try BrowserPool(
     BrowserPoolSettings(
-        instancesMax: 1, warmTabs: 2, startTimeout: .seconds(600), profileParent: CommandLine.arguments[1]))
+        instancesMax: 1, warmTabs: 2, startTimeout: .seconds(600), commandTimeout: .seconds(600),
+        checkTimeout: .seconds(600), profileParent: CommandLine.arguments[1]))
 try await pool.withTab(within: .seconds(600)) { tab in
     tab.session.post(Runtime.Evaluate("while (true) {}"))
     let text = "ready \(pool.browserProcesses.first ?? 0)\n"
