@@ -37,6 +37,15 @@ struct AdminPage {
         return (answer.status, String(decoding: answer.body, as: UTF8.self), answer.header("Content-Type") ?? "")
     }
 
+    /// Asks until the status is 200, and returns the text. On a busy machine any health check can run out of time.
+    @discardableResult
+    func awaitOK(_ path: String) async throws -> String {
+        try await eventually("\(path) to answer with 200") { () async throws -> String? in
+            let answer = try await get(path)
+            return answer.status == 200 ? answer.text : nil
+        }
+    }
+
     func health(_ part: String = "") async throws -> (status: Int, document: JSONValue) {
         let answer = try await get("/health\(part.isEmpty ? "" : "/\(part)")")
         return (answer.status, try JSONValue(Array(answer.text.utf8)))
@@ -56,23 +65,25 @@ struct AdminTests {
                 ])
                 #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
 
-                try await eventually("it to be ready") { try await page.get("/readyz").status == 200 }
                 for path in ["/livez", "/liveness", "/readyz", "/readiness"] {
-                    #expect(try await page.get(path).status == 200, "\(path)")
-                    #expect(try await page.get(path).text == "ok\n", "\(path)")
+                    #expect(try await page.awaitOK(path) == "ok\n", "\(path)")
                 }
-                let verbose = try await page.get("/readyz?verbose").text
-                #expect(verbose.contains("[+]broker pass\n") && verbose.contains("[+]database pass\n"), "\(verbose)")
-                #expect(verbose.hasSuffix("readyz check passed\n"))
+                try await eventually("the broker and the database to pass") { () async throws -> Bool in
+                    let verbose = try await page.awaitOK("/readyz?verbose")
+                    #expect(verbose.hasSuffix("readyz check passed\n"))
+                    return verbose.contains("[+]broker pass\n") && verbose.contains("[+]database pass\n")
+                }
                 #expect(try await page.get("/livez?verbose").text.hasSuffix("livez check passed\n"))
 
-                let whole = try await page.health()
-                #expect(whole.status == 200)
-                #expect(whole.document["status"] == .string("pass") && whole.document["process"] == .string("worker"))
-                #expect(whole.document["name"] == .string("telling") && whole.document["stage"] == .string("serving"))
-                let gaia = try await page.health("gaia")
-                #expect(gaia.document["slots"] == .number(200) && gaia.document["needed"] == .bool(false))
-                #expect(gaia.document["last_success_age_s"] != nil)
+                let whole = try await eventually("all checks to pass") { () async throws -> JSONValue? in
+                    let document = try JSONValue(Array(await page.awaitOK("/health").utf8))
+                    return document["status"]?.string == "pass" ? .some(document) : .none
+                }
+                #expect(whole["process"] == .string("worker"))
+                #expect(whole["name"] == .string("telling") && whole["stage"] == .string("serving"))
+                let gaia = try JSONValue(Array(await page.awaitOK("/health/gaia").utf8))
+                #expect(gaia["slots"] == .number(200) && gaia["needed"] == .bool(false))
+                #expect(gaia["last_success_age_s"] != nil)
                 #expect(try await page.get("/health/none").status == 404)
                 #expect(try await page.get("/else").status == 404)
 
@@ -158,8 +169,7 @@ struct AdminTests {
                 let settings = ["GAIA_ADMIN_LISTEN": "0.0.0.0:0", "GAIA_ADMIN_TOKEN": token]
                 let worker = try await programs.serve("worker", "guarded", settings)
                 var page = try await AdminPage(of: worker)
-                try await eventually("it to be ready") { try await page.get("/readyz").status == 200 }
-                for path in ["/livez", "/readyz"] { #expect(try await page.get(path).status == 200) }
+                for path in ["/livez", "/readyz"] { try await page.awaitOK(path) }
                 for path in ["/metrics", "/health", "/health/broker", "/readyz?verbose"] {
                     #expect(try await page.get(path).status == 401, "\(path)")
                 }
@@ -167,7 +177,7 @@ struct AdminTests {
                 #expect(try await page.get("/metrics").status == 401)
                 page.token = token
                 for path in ["/metrics", "/health", "/health/broker", "/readyz?verbose"] {
-                    #expect(try await page.get(path).status == 200, "\(path)")
+                    try await page.awaitOK(path)
                 }
             }
             for (settings, words) in [

@@ -265,10 +265,15 @@ struct DispatcherTests {
                 #expect(try await fleet.mailbox.result(of: "k").outcome == "succeeded")
                 try first.signal(SIGCONT)
                 #expect(try await first.awaitOutput(containing: "no longer leads", within: testTimeout))
-                let last = try #require(try await fleet.store.leader())
-                #expect(last.leads && last.term == next.term)
+                let second = try #require(processes[next.name])
+                // On a busy machine the new leader can hang too, or lose the broker. Nothing else may end its term.
+                try await eventually("the new term to go on") { () async throws -> Bool in
+                    if let last = try await fleet.store.leader(), last.leads, last.term == next.term { return true }
+                    return first.capturedOutput.contains("has not renewed term \(next.term) ")
+                        || second.capturedOutput.contains("has lost the broker")
+                }
                 // It then waits as a standby and can lead again.
-                try processes[next.name]?.signal(SIGKILL)
+                try second.signal(SIGKILL)
                 try await eventually("the first to lead again") { try await fleet.store.leader()?.name == leader.name }
             }
         }

@@ -16,18 +16,20 @@ struct EventTests {
 
     @Test("Each event and each result of a Swift worker has its own id and a time, also after a replay")
     func swiftWorker() async throws {
-        let gate = Gate()
+        let (firstSeen, gate) = (Gate(), Gate())
         let failing = JobDefinition(Work.self) { (_: Work, context: JobContext) async throws -> Void in
-            let reporter = Task {
-                while (try? await Task.sleep(for: .milliseconds(100))) != nil { context.progress(0.5) }
-            }
-            defer { reporter.cancel() }
+            context.progress(0.5)
+            // Otherwise the second report would replace the first.
+            try await firstSeen.pass()
+            context.progress(0.5)
             try await gate.pass()
             throw JobFailure(.permanent, code: "a\0", message: "no")
         }
         try await TestFleet.use(dispatchers: 1, definitions: [failing]) { fleet in
             try await fleet.enqueue([Job(Work("a"), key: "k", subject: "Ada")])
-            try await fleet.mailbox.wait(for: "progress") { $0.events.count >= 2 }
+            try await fleet.mailbox.wait(for: "progress") { $0.events.contains { $0.type == "gaia.job.progress" } }
+            firstSeen.open()
+            try await fleet.mailbox.wait(for: "more progress") { $0.events.count >= 2 }
             gate.open()
             #expect(try await fleet.mailbox.result(of: "k").errorCode == "a\u{FFFD}")
             try await fleet.store.pool.script("select gaia.replay('test', 'k')")

@@ -152,12 +152,13 @@ struct OutageTests {
                 let worker = try await programs.serve("worker", "worker", AdminPage.listening)
                 let page = try await AdminPage(of: worker)
                 func comes(_ status: Int, _ part: String) async throws {
-                    try await eventually("\(part) to make readiness \(status)") {
-                        #expect(try await page.get("/livez").status == 200)
-                        return try await page.get("/readyz").status == status
-                    }
                     let word = status == 200 ? "pass" : "fail"
-                    #expect(try await page.health(part).document["status"] == .string(word))
+                    // On a busy machine any check can fail for a moment, because it runs out of time.
+                    try await eventually("\(part) to make readiness \(status)") { () async throws -> Bool in
+                        #expect(try await page.get("/livez").status == 200)
+                        guard try await page.get("/readyz").status == status else { return false }
+                        return try await page.health(part).document["status"] == .string(word)
+                    }
                 }
                 try await comes(200, "database")
                 try await servers.database.stopImmediately()
@@ -166,8 +167,9 @@ struct OutageTests {
                 try await comes(200, "database")
                 try await servers.broker.stop()
                 try await comes(503, "broker")
-                #expect(
-                    try await page.get("/readyz?verbose").text.contains("[-]broker fail: no connection to the broker"))
+                try await eventually("the reason") {
+                    try await page.get("/readyz?verbose").text.contains("[-]broker fail: no connection to the broker")
+                }
                 try await servers.broker.startAgain()
                 try await comes(200, "broker")
                 #expect(try await worker.stop(grace: testTimeout) == .exited(0))
@@ -265,6 +267,14 @@ struct OutageTests {
         }
     }
 
+    /// Waits until the check of the broker gives this reason. A check that only ran out of time does not count.
+    private func awaitUnready(_ page: AdminPage, because words: String) async throws {
+        try await eventually("the worker to report: \(words)") { () async throws -> Bool in
+            guard try await page.get("/readyz").status == 503 else { return false }
+            return try await page.health("broker").document["reason"]?.string?.contains(words) == true
+        }
+    }
+
     @Test("A worker is not ready if the broker has lost its consumer without telling it")
     func consumerLost() async throws {
         try await use { servers, place in
@@ -282,9 +292,7 @@ struct OutageTests {
                      || C <- rabbit_amqqueue:consumers(Q)].
                     """,
                 ])
-                try await eventually("the worker to notice it") { try await page.get("/readyz").status == 503 }
-                let reason = try await page.health("broker").document["reason"]?.string ?? ""
-                #expect(reason.contains("no consumer for gaia.jobs.gaia,"), "\(reason)")
+                try await awaitUnready(page, because: "no consumer for gaia.jobs.gaia,")
                 #expect(try await page.get("/livez").status == 200)
             }
         }
@@ -323,10 +331,8 @@ struct OutageTests {
                 try await TestFleet.use(place, workers: 0) { fleet in
                     try await fleet.enqueue(try (1...500).map { try Job(NoopParameters(ms: 300_000), key: "k-\($0)") })
                 }
-                try await eventually("the worker to notice it") { try await lost.get("/readyz").status == 503 }
-                let reason = try await lost.health("broker").document["reason"]?.string ?? ""
-                #expect(reason.contains("jobs wait in gaia.jobs.gaia, but this worker gets none"), "\(reason)")
-                #expect(try await busy.get("/readyz").status == 200)
+                try await awaitUnready(lost, because: "jobs wait in gaia.jobs.gaia, but this worker gets none")
+                try await busy.awaitOK("/readyz")
             }
         }
     }

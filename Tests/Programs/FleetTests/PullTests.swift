@@ -100,6 +100,14 @@ struct PullTests {
 
     @Test("If a client disconnects while its claim is written, the job is offered again at once")
     func disconnected() async throws {
+        try await withRisingLimit(from: .seconds(1), until: "the server to notice the disconnect") { delay in
+            try await disconnect(duringClaimOf: delay)
+        }
+    }
+
+    /// - Returns: false if the server was too slow: it answered before it saw the disconnect, or gave up on the database.
+    private func disconnect(duringClaimOf delay: Duration) async throws -> Bool {
+        var wasInTime = false
         try await PullFleet.use { pull in
             let (gone, other) = (try await pull.register("gone"), try await pull.register("other"))
             try await pull.enqueue("k")
@@ -112,14 +120,18 @@ struct PullTests {
             try await pull.fleet.place.withPool {
                 try await $0.script(
                     """
-                    create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(1); return new; end';
+                    create function slow() returns trigger language plpgsql
+                    as 'begin perform pg_sleep(\(delay.components.seconds)); return new; end';
                     create trigger slow before insert on gaia.pull_claim for each row execute function slow();
                     """)
             }
-            _ = try await RawHTTP.exchange(Array(request.utf8), port: pull.web.port, keepsOpen: false)
+            let answer = try await RawHTTP.exchange(Array(request.utf8), port: pull.web.port, keepsOpen: false)
+            if answer.hasPrefix("HTTP/1.1 200") || answer.hasPrefix("HTTP/1.1 503") { return }
+            wasInTime = true
             let job = try await other.claim()
             #expect(job["token"]?.int == 2 && job["attempt"]?.int == 1, "\(job)")
         }
+        return wasInTime
     }
 
     @Test("Without progress a task goes to another session with the notes of the first; without heartbeats too")

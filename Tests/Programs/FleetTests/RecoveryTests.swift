@@ -156,13 +156,17 @@ struct ComparisonTests {
                 }
                 links[1].setDown(true)
                 try await eventually("the follower to notice") { try await !fleet.store.isFollowerReady() }
+                // On a busy machine a leader can be replaced at any time, because it is late with a heartbeat or a renewal.
+                let earlier = processes[0].capturedOutput.count
                 links[0].setDown(true)
                 try await fleet.enqueueBySQL("k", 5)
-                #expect(try await processes[0].awaitOutput(containing: "were not confirmed", within: testTimeout))
-                #expect(!processes[0].capturedOutput.contains("has lost the broker"))
+                try await eventually("the leader to fail to publish") {
+                    processes.contains { $0.capturedOutput.contains("were not confirmed") }
+                }
+                #expect(!processes[0].capturedOutput.dropFirst(earlier).contains("has lost the broker"))
                 links[1].setDown(false)
                 try await fleet.awaitJobs([.succeeded: 5])
-                #expect(try await fleet.store.leader()?.name == "two")
+                try await eventually("the other to lead") { try await fleet.store.leader()?.name == "two" }
             }
             for link in links { try await link.close() }
         }

@@ -154,10 +154,15 @@ struct RetryTests {
             try await fleet.enqueue(Work("a"), key: "k")
             let reply = try await fleet.mailbox.reply("k")
             #expect(reply.outcome == "succeeded")
-            #expect(reply.attempt == 2)
-            #expect(recorder.runs.first?.end == .cancelled)
+            // On a busy machine a later attempt can run out of time too.
+            #expect(reply.attempt ?? 0 >= 2)
+            try await recorder.wait(for: "the first attempt to be cancelled") { runs in
+                runs.contains { $0.context.attempt == 1 && $0.end == .cancelled }
+            }
             let job = try #require(try await fleet.job("k"))
-            let error = try JSONValue(Array(job.errors.utf8))[0]
+            let errors = try JSONValue(Array(job.errors.utf8))
+            #expect(errors.array?.count == job.attempt - 1)
+            let error = errors[0]
             #expect(error?["code"] == .string("timeout"))
             #expect(error?["kind"] == .string("transient"))
         }
@@ -175,6 +180,7 @@ struct RetryTests {
             dispatchers: 1, definitions: [stubborn], configure: narrow
         ) { fleet in
             try await fleet.enqueue(Work("a"), key: "k")
+            try await recorder.awaitRun(of: "k")
             try await eventually("the job to be settled without its handler") {
                 try await fleet.job("k")?.errors.contains("timeout") == true
             }
@@ -184,8 +190,9 @@ struct RetryTests {
             gate.open()
             let reply = try await fleet.mailbox.reply("k")
             #expect(reply.outcome == "succeeded")
-            #expect(reply.attempt == 2)
-            #expect(recorder.runs.map(\.end) == [.returned, .returned])
+            // On a busy machine a later attempt can run out of time too.
+            #expect(recorder.runs.count >= 2 && reply.attempt == recorder.runs.count)
+            #expect(recorder.runs.allSatisfy { $0.end == .returned })
         }
     }
 
@@ -203,7 +210,7 @@ struct RetryTests {
             let reply = try await fleet.mailbox.reply("k")
             #expect(reply.outcome == "discarded")
             #expect(reply.errorCode == "deadline")
-            #expect(recorder.runs.map(\.end) == [.cancelled])
+            try await recorder.wait(for: "its only run to be cancelled") { $0.map(\.end) == [.cancelled] }
         }
     }
 

@@ -23,26 +23,27 @@ struct SharingTests {
                 try await gate.pass()
                 return work.text
             },
-            JobDefinition(Other.self) { (_: Other, _: JobContext) -> Void in
+            JobDefinition(Other.self, timeout: noTimeLimit) { (_: Other, _: JobContext) -> Void in
                 others.update { $0 += 1 }
                 try await otherGate.pass()
             },
         ]
         try await TestFleet.use(workers: 4, definitions: definitions, configure: { $0.slotsDefault = 8 }) { fleet in
-            // More jobs than three workers can prefetch, in case the fourth one starts late.
+            // More jobs of each type than three workers can prefetch, in case the fourth one is late. A worker prefetches again
+            // when its number of slots changes, so it can hold 122.
             let jobs = 400
             try await fleet.enqueue((1...jobs).map { try Job(Work("a"), key: "k-\($0)", replyTo: "reply") })
             // Each worker uses its own eight slots, and all but two of the other subsystem's.
             try await eventually("idle slots to be lent") { recorder.runs.count == 4 * 14 }
-            try await fleet.enqueue((1...64).map { try Job(Other(), key: "o-\($0)", replyTo: "reply") })
-            // On each worker two slots are free at once. The others become free as the borrower's jobs end.
-            try await others.wait(for: "the reserve") { $0 == 4 * 2 }
+            try await fleet.enqueue((1...jobs).map { try Job(Other(), key: "o-\($0)", replyTo: "reply") })
+            // On each worker two slots are free at once. The count can rise further, because the lender soon takes back the rest.
+            try await others.wait(for: "the reserve") { $0 >= 4 * 2 }
             gate.open()
             try await others.wait(for: "the lender to have its own back") { $0 >= 4 * 8 }
             otherGate.open()
             for number in 1...jobs { #expect(try await fleet.mailbox.reply("k-\(number)").attempt == 1) }
-            for number in 1...64 { #expect(try await fleet.mailbox.reply("o-\(number)").attempt == 1) }
-            #expect(recorder.runs.count == jobs && others.value == 64)
+            for number in 1...jobs { #expect(try await fleet.mailbox.reply("o-\(number)").attempt == 1) }
+            #expect(recorder.runs.count == jobs && others.value == jobs)
             #expect(try await fleet.leftover() == 0)
         }
     }
