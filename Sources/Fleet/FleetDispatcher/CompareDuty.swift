@@ -71,7 +71,7 @@ final class CompareDuty: Duty {
 
     private func endPass(_ findings: [JobQueue: QueueFindings], term: Int64) async throws {
         for (queue, found) in findings where found.lost > 0 {
-            logger.warning("\(found.lost) jobs had no message in \(queue.name) and are published again")
+            logger.warning("publishing again \(counted(found.lost, "job")) that had no message in \(queue.name)")
         }
         for case (let queue, .failed(let reason)) in try await comparison.mark(
             findings, patience: QueueComparison.markerInterval)
@@ -80,7 +80,7 @@ final class CompareDuty: Duty {
         }
         let results = try await comparison.store.resendResults(term: term)
         if results > 0 {
-            logger.notice("\(results) results of dead workers are published again, because their messages may be lost")
+            logger.notice("publishing again \(counted(results, "result")) of dead workers, whose messages may be lost")
         }
     }
 }

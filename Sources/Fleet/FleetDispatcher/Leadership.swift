@@ -3,17 +3,6 @@ import FleetStore
 import Logging
 import PostgresClient
 
-/// A task that only the leading dispatcher performs. It runs during one term and ends by cancellation.
-protocol Duty: Sendable {
-    var name: String { get }
-    /// Ends the pause between two rounds early.
-    var wakeUp: AsyncSignal { get }
-    /// Does everything that is due now.
-    ///
-    /// - Returns: how long to wait before the next round.
-    func round(term: Int64) async throws -> Duration
-}
-
 /// Leader election: competes for an advisory lock, and runs the duties while it holds the lock.
 ///
 /// The lock belongs to a separate database session. If the process dies or the connection breaks, the server releases it at once

@@ -5,11 +5,6 @@ import FleetStore
 
 /// Publishes the events in `gaia.outbox`. A row is deleted only after a queue or stream has taken its message.
 struct OutboxDuty: Duty {
-    private struct Unconfirmed: Error, CustomStringConvertible {
-        let outcome: AMQPPublishOutcome
-        var description: String { "events were not confirmed and will be published again: \(outcome)" }
-    }
-
     let store: FleetStore
     let publisher: AMQPPublisher
     let wakeUp: AsyncSignal
@@ -30,7 +25,9 @@ struct OutboxDuty: Duty {
                 return message
             })
         try await store.published(zip(events, outcomes).filter { $1 == .confirmed }.map(\.0))
-        if let outcome = outcomes.first(where: { $0 != .confirmed }) { throw Unconfirmed(outcome: outcome) }
+        if let outcome = outcomes.first(where: { $0 != .confirmed }) {
+            throw Unconfirmed(what: "events", outcome: outcome)
+        }
         return events.count == Self.batchMax ? .zero : Self.poll
     }
 }

@@ -7,11 +7,6 @@ import Logging
 /// Publishes the stored results that no worker publishes: of jobs that were cancelled or resolved while no worker had them, and of
 /// the jobs of pull workers. They do not pass through a job queue, so neither a pause nor a backlog delays them.
 struct ResultDuty: Duty {
-    private struct Unconfirmed: Error, CustomStringConvertible {
-        let outcome: AMQPPublishOutcome
-        var description: String { "results were not confirmed and will be published again: \(outcome)" }
-    }
-
     let store: FleetStore
     let publisher: AMQPPublisher
     let wakeUp: AsyncSignal
@@ -34,6 +29,7 @@ struct ResultDuty: Duty {
         var outcomes = await publisher.publish(Array(messages.joined()))[...]
         let isOpen = publisher.isOpen
         var (ends, lost): ([(due: DueResult, pause: Duration?)], AMQPPublishOutcome?) = ([], nil)
+        var dropped: [JobIdentity] = []
         for (row, messages) in zip(due, messages) {
             let own = Array(outcomes.prefix(messages.count))
             outcomes.removeFirst(messages.count)
@@ -49,16 +45,23 @@ struct ResultDuty: Duty {
             }
             // A refused result is postponed, so that one full queue does not hold up the results of other jobs.
             let pause = min(max(row.age / 10, Self.pauses.lowerBound), Self.pauses.upperBound)
-            if !isLost { ends.append((row, isRefused ? pause : nil)) }
+            if isLost { continue }
+            ends.append((row, isRefused ? pause : nil))
+            if !isRefused, own.contains(where: { $0.isRefusal(isOpen: isOpen) }) { dropped.append(row.identity) }
         }
         let done = try await store.published(ends, term: term)
         let refused = ends.filter { $0.pause != nil }
         if let first = refused.first {
             logger.warning(
-                "results: a full queue refused messages of \(refused.count) jobs, such as \(first.due.identity); trying again"
+                "results: a full queue refused messages of \(counted(refused.count, "job")), such as \(first.due.identity); trying again"
             )
         }
-        if let lost { throw Unconfirmed(outcome: lost) }
+        if let first = dropped.first {
+            logger.warning(
+                "results: refused replies or events of \(counted(dropped.count, "job")), such as \(first), are dropped; the results are in gaia.results"
+            )
+        }
+        if let lost { throw Unconfirmed(what: "results", outcome: lost) }
         return due.count == Self.batchMax && done + refused.count > 0 ? .zero : Self.poll
     }
 

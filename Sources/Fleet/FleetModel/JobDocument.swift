@@ -36,9 +36,9 @@ public struct JobDocument: Sendable, Equatable {
     public var isImmediate: Bool { cron == nil && after.isEmpty && (delay ?? .zero) <= .zero }
 
     /// A copy with a changed job.
-    public func with(_ change: (inout Job) -> Void) -> JobDocument {
+    public func with(_ change: (inout Job) throws -> Void) rethrows -> JobDocument {
         var job = job
-        change(&job)
+        try change(&job)
         return JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
     }
 

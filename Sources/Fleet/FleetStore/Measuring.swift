@@ -41,6 +41,17 @@ extension FleetStore {
                     """), [.text(keys), .int64(Int64(numbers.lowerBound)), .int64(Int64(numbers.upperBound - 1))])
     }
 
+    /// Adds a queued no-op job that has no message.
+    package func addLostNoop(key: String) async throws {
+        try await pool.execute(
+            PostgresStatement(
+                name: "gaia-lost-noop",
+                sql: """
+                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, message_seen_at)
+                    values ('gaia', $1, '\(NoopParameters.type)', 'queued', 0, '{}', sha256('{}'), now())
+                    """), [.text(key)])
+    }
+
     package func hasOpenDependencies() async throws -> Bool { try await pool.execute(SQL.dependencyOpen).only().get(0) }
 
     /// The version of the server, such as `15.14 (Debian 15.14-0+deb12u1)`.

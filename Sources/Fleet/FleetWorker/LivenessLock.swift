@@ -27,22 +27,40 @@ final class LivenessLock: Sendable {
 
     var worker: Int64 { held.withLock(\.self) }
 
+    /// Registers the worker and takes its lock. It logs in first, because a login can take longer than the leader's grace period.
+    func take(registering register: () async throws -> WorkerEpoch) async throws -> WorkerEpoch {
+        // If this login or its session fails, `take` tries again.
+        let session = try? await connection.connect()
+        do {
+            let owner = try await register()
+            held.withLock { $0 = owner.worker }
+            if let session, (try? await hold(on: session)) != nil { return owner }
+            try await take()
+            return owner
+        } catch {
+            await connection.close()
+            throw error
+        }
+    }
+
     /// Retries until it has the lock, or the task is cancelled.
-    func take(of worker: Int64) async throws {
-        held.withLock { $0 = worker }
+    private func take() async throws {
         try await RetryLoop(initial: .milliseconds(20), cap: .milliseconds(200))({
-            let session = try await connection.connect()
-            do {
-                // The server may need a while to notice that our old session is gone.
-                while try await !FleetStore.holdLiveness(of: worker, on: session) {
-                    try await Task.sleep(for: Self.retryInterval)
-                }
-            } catch {
-                // The next try opens a new connection.
-                await connection.close()
-                throw error
-            }
+            try await hold(on: connection.connect())
         })
+    }
+
+    private func hold(on session: PostgresSession) async throws {
+        do {
+            // The server may need a while to notice that our old session is gone.
+            while try await !FleetStore.holdLiveness(of: worker, on: session) {
+                try await Task.sleep(for: Self.retryInterval)
+            }
+        } catch {
+            // The next try opens a new connection.
+            await connection.close()
+            throw error
+        }
     }
 
     /// A fifth of the leader's grace period for a free lock.
@@ -53,7 +71,7 @@ final class LivenessLock: Sendable {
         while let lost = await connection.closed(), !Task.isCancelled {
             logger.warning("the liveness connection was lost; reconnecting: \(lost)")
             // This throws only when it is cancelled.
-            do { try await take(of: worker) } catch { break }
+            do { try await take() } catch { break }
         }
         await connection.close()
     }

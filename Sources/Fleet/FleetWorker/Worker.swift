@@ -191,9 +191,11 @@ public final class Worker: Service {
 
     /// Registers the worker and takes its liveness lock, before it claims anything.
     private func register() async throws {
-        let asked = ContinuousClock.now
-        let owner = try await store.register(registration, lease: configuration.lease)
-        try await liveness.take(of: owner.worker)
+        var asked = ContinuousClock.now
+        let owner = try await liveness.take {
+            asked = .now
+            return try await store.register(registration, lease: configuration.lease)
+        }
         var settings = WorkerCore.Settings(
             slots: Dictionary(uniqueKeysWithValues: subsystems.map { ($0, configuration.slotCount(of: $0)) }),
             lease: configuration.lease, drain: configuration.drain)

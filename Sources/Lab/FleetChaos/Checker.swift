@@ -321,14 +321,22 @@ struct Checker: Sendable {
         return finding(overlapping) { "\($0) tasks ran at the same time as a task with an overlapping path" }
     }
 
-    /// Uses the order of the records too. The leader can release a job only after the commits that ended its upstream jobs.
+    /// Uses the order of the records too. The leader can release a job only after the commits that ended its upstream jobs. If
+    /// these commits are lost later, the job's message can outlive them, and a worker claims it.
     private func workflowOrder() -> [Finding] {
         var ends: [String: String] = [:]
-        var early: Set<String> = []
+        var (started, early): (Set<String>, Set<String>) = ([], [])
         for line in evidence.transitions {
             if line.isEnd { ends[line.key] = line.newState }
-            guard ["queued", "running"].contains(line.newState), let item = byKey[line.key] else { continue }
-            if evidence.workload.fate(of: item, state: { ends[$0] }) != .runs { early.insert(line.key) }
+            guard ["queued", "running"].contains(line.newState), let item = byKey[line.key],
+                started.insert(line.key).inserted
+            else { continue }
+            let fate = evidence.workload.fate(of: item) { key in
+                let lost = losses.changes(of: key).filter { line.isClaim && $0.isEnd && $0.at <= line.at }.map(
+                    \.newState)
+                return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last
+            }
+            if fate != .runs { early.insert(line.key) }
         }
         return finding(early) { "\($0) jobs started before their upstream jobs had ended as they must" }
     }

@@ -43,21 +43,7 @@ struct CronCommand: AsyncParsableCommand {
         var catchUp = CronCatchUp.last.rawValue
         @Option(name: .long, help: "What a tick does while an earlier job has not ended: allow, skip or wait.")
         var overlap = CronOverlap.allow.rawValue
-        @Option(
-            name: .long, help: ArgumentHelp("How long each job may take in all, such as 30s or 2h.", valueName: "time"))
-        var deadline: String?
-        @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
-        var attempts: Int?
-        @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
-        var backoff: String?
-        @Flag(name: .long, help: "Run the jobs before all jobs that are not urgent.")
-        var urgent = false
-        @Option(name: .long, help: ArgumentHelp("A queue that gets the results.", valueName: "queue"))
-        var replyTo: String?
-        @Option(name: .long, help: "Copied into each result; default: the job's key.")
-        var correlationId: String?
-        @Option(name: .long, help: "The subject of the jobs, such as a customer.")
-        var subject: String?
+        @OptionGroup(title: "Options of each job") var options: JobOptions
 
         func run() async throws {
             try await report {
@@ -102,28 +88,8 @@ struct CronCommand: AsyncParsableCommand {
             guard schedule.payload.utf8.count <= payloadBytesMax else {
                 throw usage("--payload can have at most \(payloadBytesMax) bytes")
             }
-            try addOptions(to: &schedule.job)
+            try options.apply(to: &schedule.job)
             return schedule
-        }
-
-        private func addOptions(to job: inout Job) throws {
-            if let deadline {
-                guard let length = Backoff.duration(deadline), length > .zero, length <= JobDocument.delayMax else {
-                    throw usage("--deadline must be a time with a unit, such as 30s or 2h, and at most ten years")
-                }
-                job.deadline = length
-            }
-            guard (1...RetryPolicy.attemptsCeiling).contains(attempts ?? 1) else {
-                throw usage("--attempts must be from 1 to \(RetryPolicy.attemptsCeiling)")
-            }
-            do { job.backoff = try backoff.map(Backoff.init(parsing:)) } catch { throw usage("--backoff: \(error)") }
-            for (option, text) in [
-                ("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject),
-            ] {
-                if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw usage("\(option) \(flaw)") }
-            }
-            (job.attemptsMax, job.isUrgent) = (attempts, urgent)
-            (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
         }
     }
 

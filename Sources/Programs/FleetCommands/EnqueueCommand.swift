@@ -32,16 +32,11 @@ struct EnqueueCommand: AsyncParsableCommand {
     var type: String?
     @Option(name: .long, help: "The idempotency key; default: a random one.")
     var key: String?
-    @Option(name: .long, help: "The payload as JSON, or @FILE.")
-    var payload: String = "{}"
+    @Option(name: .long, help: "The payload as JSON, or @FILE; default: {}.")
+    var payload: String?
     @Option(name: .long, help: ArgumentHelp("The delay in milliseconds; needs a running dispatcher.", valueName: "ms"))
     var delay: Int?
-    @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
-    var attempts: Int?
-    @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
-    var backoff: String?
-    @Flag(name: .long, help: "Run the job before all jobs that are not urgent.")
-    var urgent = false
+    @OptionGroup(title: "Options of a single job") var options: JobOptions
     @Option(name: .long, help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
     var file: String?
     @Flag(name: .long, help: "Wait for the result and print it; for a single job.")
@@ -55,10 +50,13 @@ struct EnqueueCommand: AsyncParsableCommand {
         if (type == nil) == (file == nil) {
             throw ValidationError("use either --type for one job, or --file for many")
         }
-        if file != nil, wait || key != nil || delay != nil || attempts != nil || backoff != nil || urgent {
+        if file != nil, wait || key != nil || payload != nil || delay != nil || !options.isEmpty {
             throw ValidationError(
-                "--key, --delay, --attempts, --backoff, --urgent and --wait are for a single job; in a file, set them per line"
+                "--key, --payload, --delay, --wait and the options of a job are for a single job; in a file, set them per line"
             )
+        }
+        if wait, options.replyTo != nil || options.correlationId != nil {
+            throw ValidationError("--wait receives the result itself; remove it, or --reply-to and --correlation-id")
         }
         if timeout < 1 || timeout > 86_400 { throw ValidationError("--timeout must be from 1 to 86400 seconds") }
     }
@@ -112,9 +110,9 @@ struct EnqueueCommand: AsyncParsableCommand {
     }
 
     private func document() throws -> JobDocument {
-        var text = payload
-        if payload.hasPrefix("@") {
-            let path = String(payload.dropFirst())
+        var text = payload ?? "{}"
+        if text.hasPrefix("@") {
+            let path = String(text.dropFirst())
             do {
                 text = try String(contentsOfFile: path, encoding: .utf8)
             } catch {
@@ -128,16 +126,15 @@ struct EnqueueCommand: AsyncParsableCommand {
         line.member("key", key ?? UUID().uuidString.lowercased())
         line.member("payload", json: text)
         if let delay { line.member("delay_ms", delay) }
-        if let attempts { line.member("max_attempts", attempts) }
-        if let backoff { line.member("backoff", backoff) }
-        if urgent { line.member("urgent", json: "true") }
         line.endObject()
+        let document: JobDocument
         do {
             _ = try RawJSON(text)
-            return try JobDocument(line.bytes)
+            document = try JobDocument(line.bytes)
         } catch {
             throw ProcessFailure(.usage, "\(error)")
         }
+        return try document.with(options.apply)
     }
 
     // MARK: Many

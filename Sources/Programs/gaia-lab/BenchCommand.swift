@@ -16,7 +16,8 @@ struct BenchCommand: AsyncParsableCommand {
             Enqueue.self, Sessions.self, SessionHost.self, Live.self,
             Idle.self, Floor.self, Peers.self, Scale.self,
             Ledger.self, Page.self, Usability.self, Gateway.self, Memories.self, Workflow.self,
-            Rescue.self, Failover.self, Relay.self, Urgent.self, Locks.self, Limits.self, BenchWorkerCommand.self,
+            Rescue.self, Failover.self, Republish.self, Relay.self, Urgent.self, Locks.self, Limits.self,
+            BenchWorkerCommand.self,
         ])
 
     struct Throughput: AsyncParsableCommand {

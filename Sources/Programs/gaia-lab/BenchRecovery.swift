@@ -84,6 +84,52 @@ extension BenchCommand {
         }
     }
 
+    /// `./gaia bench republish`
+    struct Republish: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "The time until a job runs whose message is lost.",
+            discussion: """
+                Starts private servers, a dispatcher and a worker, fills the ledger, and keeps 500 to 1,000 jobs of one second in \
+                the queue. In each round it adds a queued job without a message, and measures the time until the worker has \
+                claimed it. The leader gets no hint of the loss.
+                """)
+
+        @OptionGroup var options: RoundsOptions
+        @Option(name: .long, help: "The number of finished jobs in the ledger.")
+        var finished = 1_000_000
+
+        func validate() throws { try checkCounts(1, orZero: finished) }
+
+        func run() async throws {
+            let settings = ["GAIA_WORKER_SUBSYSTEMS": "gaia", "GAIA_RETENTION_SUCCEEDED_HOURS": "8760"]
+            try await options.measure(rounds: 5, settings: settings) { [finished] fleet, store, rounds in
+                try await store.fill(finished: finished) {
+                    Progress.shared.show("\(Progress.bar($0, of: finished)) \(Terminal.grouped($0)) finished jobs")
+                }
+                try fleet.start("dispatcher", name: "dispatcher")
+                try fleet.start("worker", name: "worker")
+                try await fleet.awaitReady(store, workers: 1, within: .seconds(60))
+                let amqp = try fleet.configuration().amqp("gaia bench")
+                return try await rounds.time { round in
+                    let identity = JobIdentity(subsystem: "gaia", key: "lost-\(round)")
+                    try await store.addLostNoop(key: identity.key)
+                    let lost = ContinuousClock.now
+                    try await AMQPSession.withConnection(amqp) { session in
+                        _ = try await store.poll(identity, within: .seconds(600), every: .milliseconds(200)) { job in
+                            if try await session.queueStatus(FleetBroker.jobsQueue("gaia"))?.messages ?? 0 < 500 {
+                                for _ in 1...500 {
+                                    try await store.enqueueBySQL(NoopParameters(ms: 1_000), key: UUID().uuidString)
+                                }
+                            }
+                            return job.claimedAt != nil
+                        }
+                    }
+                    return ContinuousClock.now - lost
+                }
+            }
+        }
+    }
+
     /// `./gaia bench urgent`
     struct Urgent: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -189,11 +235,12 @@ struct RoundsOptions: ParsableArguments {
     ///
     /// - Parameter rounds: the default of `--rounds`.
     func measure(
-        rounds: Int, _ body: @Sendable @escaping (Fleet, FleetStore, Rounds) async throws -> [Duration]
+        rounds: Int, settings: [String: String] = [:],
+        _ body: @Sendable @escaping (Fleet, FleetStore, Rounds) async throws -> [Duration]
     ) async throws {
         let rounds = Rounds(count: self.rounds ?? rounds)
         try await report {
-            let spread = try await withBenchStack { loaded, fleet, _ in
+            let spread = try await withBenchStack(settings: settings) { loaded, fleet, _ in
                 let times = try await loaded.withStore("gaia bench") { store in
                     try await store.migrate()
                     let times = try await body(fleet, store, rounds)
@@ -265,16 +312,17 @@ struct Spread: Encodable, Sendable {
 }
 
 extension FleetStore {
-    /// Reads a job every few milliseconds until the condition holds.
+    /// Reads a job again and again until the condition holds.
     fileprivate func poll(
-        _ identity: JobIdentity, within limit: Duration = .seconds(60), _ isDone: (JobRecord) -> Bool
+        _ identity: JobIdentity, within limit: Duration = .seconds(60), every pause: Duration = .milliseconds(2),
+        _ isDone: (JobRecord) async throws -> Bool
     ) async throws -> JobRecord {
         let deadline = ContinuousClock.now + limit
         while ContinuousClock.now < deadline {
-            if let record = try await job(identity.key, subsystem: identity.subsystem).first, isDone(record) {
+            if let record = try await job(identity.key, subsystem: identity.subsystem).first, try await isDone(record) {
                 return record
             }
-            try await Task.sleep(for: .milliseconds(2))
+            try await Task.sleep(for: pause)
         }
         throw ProcessFailure(.internalError, "\(identity) did not reach the expected state within \(limit)")
     }

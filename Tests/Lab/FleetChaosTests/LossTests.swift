@@ -112,6 +112,23 @@ struct LossTests {
         #expect(broken(run) == ["unrepeatable jobs run at most once"])
     }
 
+    @Test(
+        "A job's message can outlive the ends of its upstream jobs, but the leader must not release a job for lost ends"
+    )
+    func lostUpstream() {
+        func broken(isReleasedAgain: Bool) -> Set<String> {
+            var run = SampleRun()
+            let item = run.downstream("succeeded")
+            for link in item.after { loseChanges(of: run.workload[link.index].key, in: &run) }
+            loseChanges(of: item.key, in: &run)
+            if isReleasedAgain { run.move(item.key, "scheduled", "queued", token: 0, at: Double(Self.failover)) }
+            rerun(item, in: &run, token: 1 << 32)
+            return self.broken(run)
+        }
+        #expect(!broken(isReleasedAgain: false).contains("jobs start after their upstream jobs"))
+        #expect(broken(isReleasedAgain: true).contains("jobs start after their upstream jobs"))
+    }
+
     @Test("The token of a lost claim must not be issued again")
     func repeatedToken() {
         var run = SampleRun()

@@ -1,0 +1,23 @@
+import AMQPClient
+import FleetModel
+
+/// A task that only the leading dispatcher performs. It runs during one term and ends by cancellation.
+protocol Duty: Sendable {
+    var name: String { get }
+    /// Ends the pause between two rounds early.
+    var wakeUp: AsyncSignal { get }
+    /// Does everything that is due now.
+    ///
+    /// - Returns: how long to wait before the next round.
+    func round(term: Int64) async throws -> Duration
+}
+
+/// The broker has not confirmed what a duty published. The next round publishes it again.
+struct Unconfirmed: Error, CustomStringConvertible {
+    let what: String
+    let outcome: AMQPPublishOutcome
+    var description: String { "\(what) were not confirmed and will be published again: \(outcome)" }
+}
+
+/// A number with its noun, for the log: "1 job", "2 jobs".
+func counted(_ number: Int, _ noun: String) -> String { "\(number) \(noun)\(number == 1 ? "" : "s")" }

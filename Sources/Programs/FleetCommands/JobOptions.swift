@@ -1,0 +1,48 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetModel
+
+/// The options of a job, for `gaia enqueue` and `gaia cron put`.
+struct JobOptions: ParsableArguments {
+    @Option(name: .long, help: ArgumentHelp("How long the job may take in all, such as 30s or 2h.", valueName: "time"))
+    var deadline: String?
+    @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
+    var attempts: Int?
+    @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
+    var backoff: String?
+    @Flag(name: .long, help: "Run the job before all jobs that are not urgent.")
+    var urgent = false
+    @Option(name: .long, help: ArgumentHelp("A queue that gets the result.", valueName: "queue"))
+    var replyTo: String?
+    @Option(name: .long, help: "Copied into the result; default: the job's key.")
+    var correlationId: String?
+    @Option(name: .long, help: "The subject of the job, such as a customer.")
+    var subject: String?
+
+    var isEmpty: Bool {
+        !urgent && attempts == nil && [deadline, backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
+    }
+
+    func apply(to job: inout Job) throws(ProcessFailure) {
+        if let deadline {
+            guard let length = Backoff.duration(deadline), length > .zero, length <= JobDocument.delayMax else {
+                throw ProcessFailure(
+                    .usage, "--deadline must be a time with a unit, such as 30s or 2h, and at most ten years")
+            }
+            job.deadline = length
+        }
+        guard (1...RetryPolicy.attemptsCeiling).contains(attempts ?? 1) else {
+            throw ProcessFailure(.usage, "--attempts must be from 1 to \(RetryPolicy.attemptsCeiling)")
+        }
+        if let backoff {
+            do { job.backoff = try Backoff(parsing: backoff) } catch {
+                throw ProcessFailure(.usage, "--backoff: \(error)")
+            }
+        }
+        for (option, text) in [("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject)] {
+            if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw ProcessFailure(.usage, "\(option) \(flaw)") }
+        }
+        (job.attemptsMax, job.isUrgent) = (attempts, urgent)
+        (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
+    }
+}
