@@ -28,10 +28,10 @@ package enum CloudEvent {
         return json.bytes
     }
 
-    /// With milliseconds, like the times from the ledger.
+    /// With six digits after the seconds, like the times from the ledger.
     private static var now: String {
         let (seconds, milliseconds) = WallClock.milliseconds.quotientAndRemainder(dividingBy: 1_000)
         let whole = RFC3339.text(Date(timeIntervalSince1970: Double(seconds))) ?? ""
-        return "\(whole.dropLast()).\(String(1_000 + milliseconds).dropFirst())Z"
+        return "\(whole.dropLast()).\(String(1_000 + milliseconds).dropFirst())000Z"
     }
 }

@@ -92,7 +92,7 @@ public struct JobResult: Sendable, Equatable {
     }
 
     /// `SUBSYSTEM/KEY/STATE`. A job can become `discarded` or `indeterminate` more than once, because an operator can run it again.
-    /// So these two states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312`.
+    /// So these two states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312906`.
     public var id: String {
         let job = "\(identity.subsystem)/\(identity.key)/"
         guard state == .discarded || state == .indeterminate else { return job + state.rawValue }

@@ -169,7 +169,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         var documents: [(number: Int, document: JobDocument)] = []
         // The jobs that wait or are waited for. They are sent last and together, so that a refusal reaches all of them.
         var workflows: [(number: Int, document: JobDocument)] = []
-        var (invalid, refused): ([InvalidJobDocument], [JobIdentity]) = ([], [])
+        var (invalid, refused): ([InvalidJobDocument], [(job: JobIdentity, isFinal: Bool)]) = ([], [])
         func flush() async throws {
             let start = ContinuousClock.now
             let outcomes = try await session.withFreshDeadline.enqueue(
@@ -179,7 +179,9 @@ struct EnqueueCommand: AsyncParsableCommand {
                 counts[outcome.status, default: 0] += 1
                 if !outcome.isSafe {
                     isComplete = false
-                    if upstream == nil, document.cron == nil { refused.append(document.job.identity) }
+                    if upstream == nil, document.cron == nil {
+                        refused.append((document.job.identity, outcome.isFinal))
+                    }
                     Terminal.error("line \(number): \(outcome.status): \(outcome.message ?? "")")
                 }
             }

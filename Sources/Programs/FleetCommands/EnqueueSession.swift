@@ -60,21 +60,30 @@ package struct EnqueueSession: Sendable {
     ///
     /// - Parameters:
     ///   - invalid: the jobs of the request that could not be read.
-    ///   - refused: jobs of the request that were refused before this call.
+    ///   - refused: jobs of the request that were refused before this call, and whether for good.
     func enqueue(
-        _ documents: [JobDocument], invalid: [InvalidJobDocument] = [], refused: [JobIdentity] = [],
+        _ documents: [JobDocument], invalid: [InvalidJobDocument] = [],
+        refused: [(job: JobIdentity, isFinal: Bool)] = [],
         withResults: Bool = false
     ) async throws -> [EnqueueReport] {
-        let unknown = try await refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
-        var messages = documents.map { $0.isImmediate ? unknown[$0.job.type]?.description : nil }
+        let unknown = try await self.refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
+        var refusals = documents.map { document in
+            unknown[document.job.type].flatMap {
+                document.isImmediate ? EnqueueReport(status: "invalid", message: $0.description) : nil
+            }
+        }
         var dependencies = RequestDependencies(documents)
-        var refusals = invalid.flatMap { dependencies.refuseDependents(of: $0) }
-        refusals += refused.flatMap { dependencies.refuseDependents(of: $0) }
-        for line in messages.indices where messages[line] != nil { refusals += dependencies.refuseDependents(of: line) }
-        for refusal in refusals { messages[refusal.line] = refusal.message }
-        let accepted = zip(documents, messages).filter { $1 == nil }.map(\.0)
+        var forGood = invalid.flatMap { dependencies.refuseDependents(of: $0) }
+        forGood += refused.filter(\.isFinal).flatMap { dependencies.refuseDependents(of: $0.job) }
+        for line in refusals.indices where refusals[line] != nil { forGood += dependencies.refuseDependents(of: line) }
+        for refusal in forGood { refusals[refusal.line] = EnqueueReport(status: "invalid", message: refusal.message) }
+        for refusal in refused.flatMap({ dependencies.refuseDependents(of: $0.job) })
+        where refusals[refusal.line] == nil {
+            refusals[refusal.line] = EnqueueReport(status: "failed", message: refusal.message)
+        }
+        let accepted = zip(documents, refusals).filter { $1 == nil }.map(\.0)
         var reports = try await transport.enqueue(accepted, withResults: withResults, within: left)[...]
-        return messages.map { $0.map { EnqueueReport(status: "invalid", message: $0) } ?? reports.removeFirst() }
+        return refusals.map { $0 ?? reports.removeFirst() }
     }
 
     /// Types that no worker handles. For scheduled jobs, the dispatcher checks this.

@@ -35,6 +35,21 @@ struct DeadlineTests {
         }
     }
 
+    @Test("A claim that reached no handler does not start the deadline, and does not end one that has started")
+    func disowned() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            _ = try await ledger.claim(Ledger.request("k", deadline: Self.length), by: worker)
+            try await ledger.store.disown([Ledger.identity("k")], by: worker)
+            #expect(try await ledger.record("k").deadlineAt == nil)
+            _ = try await ledger.complete("k", ledger.own("k", by: worker), .snooze(delay: .zero))
+            let deadline = try #require(try await ledger.record("k").deadlineAt)
+            try await ledger.own("k", by: worker)
+            try await ledger.store.disown([Ledger.identity("k")], by: worker)
+            #expect(try await ledger.record("k").deadlineAt == deadline)
+        }
+    }
+
     @Test("For a pull worker it starts with the first claim too")
     func pulled() async throws {
         try await PullLedger.with { pull in
@@ -43,6 +58,10 @@ struct DeadlineTests {
             _ = try await pull.store.offer(
                 [ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)], by: pull.intake)
             #expect(try await pull.record("k").deadlineAt == nil)
+            let gone = try await pull.session("gone")
+            #expect(try await pull.claim(gone, request: "r").count == 1)
+            try await pull.store.withdraw(PullRequest(gone, id: "r", jobsMax: 1))
+            #expect(try await pull.record("k").deadlineAt == nil, "the claim reached nobody")
             #expect(try await pull.keys(pull.session("me")) == ["k"])
             #expect(try await pull.store.timedClaims(term: pull.term).map(\.deadline) == [Self.length])
         }

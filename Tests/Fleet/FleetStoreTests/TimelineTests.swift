@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 /// The rules after the database has gone back in time. `RecoveryTests` has real failovers and restores.
@@ -101,6 +102,30 @@ struct TimelineTests {
             try await store.checkTimeline()
             #expect(try await ledger.claim(once, by: worker).word == "ended as indeterminate")
             #expect(try await pull.settle(claim, .handedBack, by: session) == .indeterminate)
+        }
+    }
+
+    @Test("A token from before a restore is not handed out again", arguments: [false, true])
+    func oldTokens(isNoticed: Bool) async throws {
+        try await PullLedger.with { pull in
+            let store = pull.store
+            try await store.checkTimeline()
+            try await pull.offer("task")
+            _ = try await pull.claim(pull.session("me")).head()
+            func claimsAtRegistration() async throws -> Int {
+                let profile = PullProfile(name: "me", host: "here", subsystems: ["session"])
+                return try await store.register(profile, with: pull.token, lease: noTimeLimit).jobs.count
+            }
+            #expect(try await claimsAtRegistration() == 1)
+            let held = try #require(try await store.tryLock("l", holder: "h", lease: noTimeLimit))
+            let waiter = try await store.queueForLock("l", holder: "w", lease: noTimeLimit, wait: noTimeLimit)
+
+            try await pull.ledger.pool.script(Self.move)
+            if isNoticed { try await store.checkTimeline() }
+            #expect(try await claimsAtRegistration() == 0)
+            #expect(try await store.unlock("l", token: held))
+            await #expect(throws: PostgresError.self) { try await store.holdsLock("l", number: waiter) }
+            #expect(try await store.tryLock("l", holder: "w", lease: noTimeLimit) ?? 0 > waiter)
         }
     }
 

@@ -9,7 +9,7 @@ struct EventTests {
     private func expectIDsAndTimes(_ events: [ReceivedMessage], sourceLocation: SourceLocation = #_sourceLocation) {
         #expect(Set(events.compactMap(\.id)).count == events.count, "\(events)", sourceLocation: sourceLocation)
         for event in events {
-            let time = event.document["time"]?.string?.wholeMatch(of: /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3,6}Z/)
+            let time = event.document["time"]?.string?.wholeMatch(of: /\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z/)
             #expect(time != nil, "\(event)", sourceLocation: sourceLocation)
         }
     }

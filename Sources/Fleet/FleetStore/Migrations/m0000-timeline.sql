@@ -74,10 +74,14 @@ begin
     return number;
 end $$;
 
--- Whether a claim with this token is from before a failover or a restore. Then the job may have ended in a commit that was lost.
+-- Whether a token can be from before a failover or a restore. Then its claim or its lock may have ended in a commit that was lost.
+-- Until the leader has noticed the change, that is true of every token.
 create function gaia.may_have_ended(token bigint) returns boolean
-language sql stable as $$
+language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor)
+        or exists (
+            select from (select * from gaia.timeline order by id desc limit 1) known, gaia.server s
+            where (known.wal_timeline, known.database_oid, known.table_oid) <> (s.wal_timeline, s.database_oid, s.table_oid))
 $$;
 
 -- Records a change of gaia.server, and returns the new row. The leader calls it before each renewal of its term. So the last
@@ -117,4 +121,4 @@ begin
     returning *;
 end $$;
 
-revoke execute on function gaia.token_floor, gaia.next_number, gaia.check_timeline from public;
+revoke execute on function gaia.token_floor, gaia.next_number, gaia.may_have_ended, gaia.check_timeline from public;

@@ -89,6 +89,8 @@ begin
     from gaia.lock_waiter w
     where w.name = of_name and w.number > after_number and gaia.lock_lives(w.worker, w.epoch, w.until)
       and w.until > statement_timestamp()
+      -- It may have had the lock in a commit that was lost. A worker knows which of its requests still wait; a service must ask again.
+      and (w.worker is not null or not gaia.may_have_ended(w.number))
     order by w.number
     limit 1;
     if not found then
@@ -391,7 +393,7 @@ begin
     if found then return false; end if;
     raise exception 'request % no longer waits for the lock ''%''', number, name
         using errcode = 'LK001',
-            hint = 'its wait or its lease has expired, or an operator took the lock away; request the lock again';
+            hint = 'its wait or its lease has expired, an operator took the lock away, or the database failed over; request the lock again';
 end
 $$;
 

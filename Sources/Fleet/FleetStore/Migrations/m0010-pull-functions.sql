@@ -95,7 +95,8 @@ begin
         where j.subsystem = c.subsystem and j.key = c.key);
 end $$;
 
--- Returns jobs that a worker has already claimed: those of one request, or all if `the_request` is null.
+-- Returns jobs that a worker has already claimed: those of one request, or all if `the_request` is null. In that case it leaves out
+-- claims that may have ended in a lost commit, so that no token starts a job twice. A renewal lists them, and the worker releases them.
 create function gaia.resend_claims(the_worker bigint, the_epoch integer, the_request text) returns setof text
 language plpgsql as $$
 declare
@@ -104,7 +105,7 @@ begin
     for claim in
         select c.*
         from gaia.pull_claim c join gaia.job j on j.subsystem = c.subsystem and j.key = c.key
-        where c.worker = the_worker and c.epoch = the_epoch and c.request = coalesce(the_request, c.request)
+        where c.worker = the_worker and c.epoch = the_epoch and coalesce(c.request = the_request, not gaia.may_have_ended(c.token))
         order by j.subsystem, j.key
         for no key update of j
     loop
@@ -303,7 +304,9 @@ begin
         update gaia.pull_claim set responses = responses - 1 where subsystem = claim.subsystem and key = claim.key;
         delete from gaia.pull_claim where subsystem = claim.subsystem and key = claim.key and responses = 0;
         continue when not found;
-        update gaia.job set state = 'queued', attempt = attempt - 1, worker = null, epoch = null
+        update gaia.job set state = 'queued', attempt = attempt - 1, worker = null, epoch = null,
+            -- If this claim started the deadline, the next one starts it again.
+            deadline_at = nullif(deadline_at, claimed_at + deadline)
         where subsystem = claim.subsystem and key = claim.key;
         perform gaia.put_offer(claim.subsystem, claim.key);
     end loop;

@@ -5,7 +5,9 @@ with named as (
     select * from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token) order by subsystem, key
 ), freed as (
     update gaia.job j
-    set state = 'queued', attempt = j.attempt - 1
+    set state = 'queued', attempt = j.attempt - 1,
+        -- If this claim started the deadline, the next one starts it again.
+        deadline_at = nullif(j.deadline_at, j.claimed_at + j.deadline)
     from named n
     where j.subsystem = n.subsystem and j.key = n.key and j.state = 'running' and j.token = n.token
     returning j.subsystem, j.key
