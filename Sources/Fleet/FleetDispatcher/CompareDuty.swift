@@ -30,8 +30,8 @@ final class CompareDuty: Duty {
     static let passInterval: Duration = .seconds(5)
     /// How often it checks between two passes whether a marker has arrived.
     static let markerPoll: Duration = .milliseconds(500)
-    /// The pause after a step, as a multiple of the time that it took. So a pass uses a tenth of one connection's time.
-    static let idleFactor = 9
+    /// The pause after a step, as a multiple of the time that it took. So a pass uses a fifth of one connection's time.
+    static let idleFactor = 4
 
     init(_ comparison: QueueComparison, link: LinkStatus, record: LeadershipRecord, logger: Logger) {
         (self.comparison, self.link, self.record, self.logger) = (comparison, link, record, logger)
