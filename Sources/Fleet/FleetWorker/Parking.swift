@@ -26,7 +26,8 @@ extension Worker {
             let why = "no worker of another release took it within \(limit.components.seconds) s: \(rejection)"
             return try await refuse(RejectedDelivery(delivery, Rejection(rejection.reason, why)))
         }
-        try await store.noteMessages(of: [DeadLetter(delivery).identity].compactMap(\.self), for: .seconds(60))
+        // Three times the longest pause. If the parked message is lost, the leader looks for it only after this time.
+        try await store.noteMessages(of: [DeadLetter(delivery).identity].compactMap(\.self), for: .seconds(30))
         counters.count { $0.parked += 1 }
         if parked.age == .zero, let leftOut = parkingLines.withLock({ $0.take(at: .now) }) {
             if leftOut > 0 { logger.info("parked: \(leftOut) more jobs, not logged individually") }
