@@ -47,6 +47,8 @@ struct HTTPAPIContractTests {
                     isPull ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
                     "--checks", "all", "--max-examples", "20", "--seed", "1", "--generation-database", "none",
                     "--request-timeout", "240", "--no-color",
+                    // This check is about the speed of the machine.
+                    "--suppress-health-check", "too_slow",
                 ],
                 // All its files go there.
                 environment: [
