@@ -316,15 +316,15 @@ extension Injector {
         var panic = ""
         let deadline = ContinuousClock.now + ChaosOptions.patience
         while panic.isEmpty {
-            do {
-                _ = try await observer.ask("select pg_switch_wal()")
-                _ = try await observer.ask("insert into chaos.probe values (2)")
-            } catch {
-                panic = error.description
-            }
             guard ContinuousClock.now < deadline else {
                 try walVolume.empty()
                 throw ChaosError("the database kept running without space for its write-ahead log")
+            }
+            do {
+                // Not through the observer, which would wait for a server that another session has already brought down.
+                _ = try await stack.database.psql("select pg_switch_wal(); insert into chaos.probe values (2)")
+            } catch {
+                panic = "\(error)"
             }
         }
         try walVolume.empty()
