@@ -24,9 +24,14 @@ struct Group {
         _ name: String, _ dependencies: [Target.Dependency] = [], texts: [String] = [], isTestable: Bool = false
     ) -> Target {
         .target(
-            name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(name)", exclude: texts,
+            name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(folder(of: name))", exclude: texts,
             swiftSettings: strict + (isTestable ? [.unsafeFlags(["-enable-testing"])] : []),
             plugins: texts.isEmpty ? [] : ["EmbedText"])
+    }
+
+    /// The target `MemoryFeature` is in `Features/Memory`.
+    private func folder(of target: String) -> Substring {
+        name == "Features" && target.hasSuffix("Feature") ? target.dropLast("Feature".count) : target[...]
     }
 
     /// C code of ours.
@@ -72,8 +77,10 @@ struct Group {
     }
 }
 
-let clients = Group(name: "Clients")
-let fleet = Group(name: "Fleet")
+let drivers = Group(name: "Drivers")
+let engine = Group(name: "Engine")
+let web = Group(name: "Web")
+let features = Group(name: "Features")
 let subsystems = Group(name: "Subsystems")
 let operations = Group(name: "Operations")
 let lab = Group(name: "Lab")
@@ -88,7 +95,7 @@ let log: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let metrics: Target.Dependency = .product(name: "Metrics", package: "swift-metrics")
 let metricsTestKit: Target.Dependency = .product(name: "MetricsTestKit", package: "swift-metrics")
 let tracing: Target.Dependency = .product(name: "Tracing", package: "swift-distributed-tracing")
-let web: [Target.Dependency] = [
+let hummingbird: [Target.Dependency] = [
     .product(name: "Hummingbird", package: "hummingbird"),
     // Types of Hummingbird's API that our code names.
     .product(name: "HTTPTypes", package: "swift-http-types"),
@@ -138,106 +145,106 @@ let package = Package(
     targets: [
         .plugin(name: "EmbedText", capability: .buildTool(), exclude: ["embed"]),
 
-        // MARK: Clients: servers, browsers, files and processes. None knows what a job is.
+        // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
-        clients.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev"),
-        clients.system("CPostgres", "libpq", "libpq-dev"),
-        clients.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
-        clients.system("COpenSSL", "openssl", "libssl-dev"),
-        clients.c("CFiles", links: ["crypto", "expat", "z"]),
-        clients.c("CLinux"),
-        clients.library("DurationText"),
-        clients.library("SystemThreads", ["CLinux", "DurationText"]),
-        clients.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
-        clients.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
-        clients.library("AddressPolicy"),
-        clients.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque]),
-        clients.library("NetworkClient", ["COpenSSL", "SystemThreads"], isTestable: true),
-        clients.library("RootedFiles", ["CFiles", "SystemThreads", deque]),
-        clients.library("ProcessRunner", ["CLinux", "SystemThreads"], isTestable: true),
-        clients.library("DevTools", ["CLinux", "SystemThreads"], isTestable: true),
-        clients.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
-        clients.library(
+        drivers.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev"),
+        drivers.system("CPostgres", "libpq", "libpq-dev"),
+        drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
+        subsystems.system("COpenSSL", "openssl", "libssl-dev"),
+        drivers.c("CFiles", links: ["crypto", "expat", "z"]),
+        drivers.c("CLinux"),
+        drivers.library("DurationText"),
+        drivers.library("SystemThreads", ["CLinux", "DurationText"]),
+        drivers.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
+        drivers.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
+        drivers.library("AddressPolicy"),
+        drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque]),
+        subsystems.library("NetworkClient", ["COpenSSL", "SystemThreads"], isTestable: true),
+        drivers.library("RootedFiles", ["CFiles", "SystemThreads", deque]),
+        drivers.library("ProcessRunner", ["CLinux", "SystemThreads"], isTestable: true),
+        subsystems.library("DevTools", ["CLinux", "SystemThreads"], isTestable: true),
+        subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
+        subsystems.library(
             "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
             isTestable: true),
 
-        clients.tests("AddressPolicyTests", ["AddressPolicy"]),
-        clients.tests(
+        drivers.tests("AddressPolicyTests", ["AddressPolicy"]),
+        drivers.tests(
             "AMQPClientTests",
             ["AMQPClient", "FleetModel", "FleetStack", "RawAMQP", "SystemThreads", "TestSupport", log]),
-        clients.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "TestSupport", log]),
-        clients.tests(
+        drivers.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "TestSupport", log]),
+        drivers.tests(
             "CurlClientTests", ["CurlClient", "AddressPolicy", "FleetStack", "TestSupport"], exclude: ["Resources"]),
-        clients.tests(
+        subsystems.tests(
             "NetworkClientTests", ["NetworkClient", "FleetModel", "FleetStack", "TestSupport"], exclude: ["Resources"]),
-        clients.tests("RootedFilesTests", ["RootedFiles", "FleetStack"]),
-        clients.tests(
+        drivers.tests("RootedFilesTests", ["RootedFiles", "FleetStack"]),
+        drivers.tests(
             "ProcessRunnerTests", ["ProcessRunner", "FleetStack", "process-tricks", "process-worker", "TestSupport"]),
-        clients.tests("DevToolsTests", ["DevTools", "FleetModel", "TestSupport"]),
-        clients.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
-        clients.tests(
+        subsystems.tests("DevToolsTests", ["DevTools", "FleetModel", "TestSupport"]),
+        subsystems.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
+        subsystems.tests(
             "BrowserPoolTests",
             [
                 "BrowserPool", "LoadGenerators", "DevTools", "EgressProxy", "AddressPolicy", "FleetStack",
                 "ProcessRunner", "browser-worker", "TestSupport",
             ]),
 
-        // MARK: Fleet: jobs, queues, the ledger, workers and dispatchers.
+        // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
-        fleet.library("FleetModel", ["DurationText"]),
-        fleet.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
-        fleet.library("FleetBroker", ["FleetModel", "FleetObservability", "AMQPClient", log]),
-        fleet.library(
+        engine.library("FleetModel", ["DurationText"]),
+        engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
+        engine.library("FleetBroker", ["FleetModel", "FleetObservability", "AMQPClient", log]),
+        engine.library(
             "FleetStore", ["FleetModel", "FleetObservability", "PostgresClient", coreMetrics, log],
             texts: ["SQL", "Migrations"]),
-        fleet.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
-        fleet.library(
+        engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
+        engine.library(
             "FleetWorker", process + ["FleetCoordination", "FleetObservability", coreMetrics, tracing]),
-        fleet.library("FleetDispatcher", process + ["FleetObservability", coreMetrics, tracing]),
-        fleet.library(
+        engine.library("FleetDispatcher", process + ["FleetObservability", coreMetrics, tracing]),
+        web.library(
             "FleetHTTP",
-            process + web + webSockets + [
+            process + hummingbird + webSockets + [
                 "FleetDispatcher", "FleetObservability", "FleetWorker", "CurlClient", "NetworkClient", "RootedFiles",
                 "AddressPolicy", coreMetrics, deque, tracing, .product(name: "HummingbirdCore", package: "hummingbird"),
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ],
             texts: ["openapi.json", "Live/gaia-live.js"]),
-        fleet.library(
-            "FleetGateway",
+        features.library(
+            "GatewayFeature",
             ["FleetModel", "FleetStore", "PostgresClient", "CLinux", log, lifecycle]
                 + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") }, texts: ["haproxy.cfg"]),
-        fleet.library(
+        engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", .product(name: "Yams", package: "Yams")]),
-        fleet.library(
+        engine.library(
             "FleetMonitoring",
             ["FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker", log, lifecycle]),
-        fleet.library("FleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
-        fleet.library("FleetTesting", ["FleetModel", "FleetClient"]),
+        engine.library("FleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
+        engine.library("FleetTesting", ["FleetModel", "FleetClient"]),
 
-        fleet.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
-        fleet.tests("FleetObservabilityTests", ["FleetObservability", "FleetModel", "TestSupport", metrics, log]),
-        fleet.tests("FleetBrokerTests", ["FleetBroker", "FleetModel", "FleetTestKit", "AMQPClient"]),
-        fleet.tests(
+        engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
+        engine.tests("FleetObservabilityTests", ["FleetObservability", "FleetModel", "TestSupport", metrics, log]),
+        engine.tests("FleetBrokerTests", ["FleetBroker", "FleetModel", "FleetTestKit", "AMQPClient"]),
+        engine.tests(
             "FleetStoreTests", ["FleetStore", "FleetModel", "FleetTestKit", "PostgresClient", "TestSupport", log]),
-        fleet.tests(
+        engine.tests(
             "FleetCoordinationTests",
             ["FleetCoordination", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
-        fleet.tests(
+        engine.tests(
             "FleetWorkerTests",
             [
                 "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit", "AMQPClient",
                 "PostgresClient", "TestSupport", coreMetrics, tracing,
             ]),
-        fleet.tests(
+        engine.tests(
             "FleetConfigurationTests",
             ["FleetConfiguration", "FleetCommands", "FleetModel", "FleetStack", "TestSupport"]),
-        fleet.tests(
+        engine.tests(
             "FleetClientTests",
             ["FleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
-        fleet.tests("FleetTestingTests", ["FleetTesting", "FleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
+        engine.tests("FleetTestingTests", ["FleetTesting", "FleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
-        fleet.tests(
+        engine.tests(
             "FleetSimulationTests",
             [
                 "FleetWorker", "FleetCoordination", "FleetDispatcher", "FleetStore", "FleetBroker", "FleetModel",
@@ -262,11 +269,11 @@ let package = Package(
                 metrics,
             ],
             texts: ["Page.js"], isTestable: true),
-        subsystems.library(
-            "MemorySubsystem", ["FleetModel", "APISubsystem", "AddressPolicy", "PostgresClient", metrics, log],
+        features.library(
+            "MemoryFeature", ["FleetModel", "APISubsystem", "AddressPolicy", "PostgresClient", metrics, log],
             texts: ["SQL"], isTestable: true),
-        subsystems.library(
-            "UsabilitySubsystem", ["FleetModel", "PostgresClient", metrics], texts: ["SQL"], isTestable: true),
+        features.library(
+            "UsabilityFeature", ["FleetModel", "PostgresClient", metrics], texts: ["SQL"], isTestable: true),
 
         subsystems.tests(
             "APISubsystemTests",
@@ -297,15 +304,15 @@ let package = Package(
                 "FleetStack",
                 "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
-        subsystems.tests(
-            "MemorySubsystemTests",
+        features.tests(
+            "MemoryTests",
             [
-                "MemorySubsystem", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
+                "MemoryFeature", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
                 "PostgresClient", "TestSupport", metricsTestKit,
             ]),
-        subsystems.tests(
-            "UsabilitySubsystemTests",
-            ["UsabilitySubsystem", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
+        features.tests(
+            "UsabilityTests",
+            ["UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
 
         // MARK: Operations: what the people who run a fleet look at it with.
 
@@ -323,7 +330,7 @@ let package = Package(
             "FleetDashboard",
             [
                 "FleetModel", "FleetBroker", "FleetStore", "FleetDoctor", "AMQPClient", "PostgresClient", log,
-                "FleetHTTP", "UsabilitySubsystem", lifecycle,
+                "FleetHTTP", "UsabilityFeature", lifecycle,
                 .product(name: "UnixSignals", package: "swift-service-lifecycle"),
             ], texts: ["Web/Assets"], isTestable: true),
 
@@ -350,7 +357,7 @@ let package = Package(
         lab.library("FleetStack", ["CLinux", "SystemThreads"]),
         lab.library(
             "LoadGenerators",
-            web + [
+            hummingbird + [
                 "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
                 "BrowserPool",
                 "DevTools", "NetworkClient", "ProcessRunner",
@@ -361,7 +368,7 @@ let package = Package(
             [
                 "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", "CurlClient", "FleetStack",
                 "FleetHTTP", log,
-            ] + web + webSockets, texts: ["audit.sql"], isTestable: true),
+            ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
         lab.tests("LoadGeneratorsTests", ["LoadGenerators", "CurlClient", "TestSupport", log, lifecycle]),
@@ -375,8 +382,8 @@ let package = Package(
                 "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetHTTP",
                 "FleetObservability", "FleetTracing", "FleetDoctor", "FleetDashboard", "FleetProfiler", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "UsabilitySubsystem", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
-                "FleetGateway", "MemorySubsystem", tracing,
+                "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
+                "GatewayFeature", "MemoryFeature", tracing,
                 "FleetClient", "FleetMonitoring",
             ]),
         // What is deployed.
@@ -387,7 +394,7 @@ let package = Package(
             process + [
                 "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
                 "LoadGenerators", "APISubsystem", "BrowserSubsystem", "BrowserPool", "NetworkSubsystem",
-                "NetworkClient", "FleetHTTP", "FleetGateway", "UsabilitySubsystem", "FleetClient",
+                "NetworkClient", "FleetHTTP", "GatewayFeature", "UsabilityFeature", "FleetClient",
                 "ProcessSubsystem", "CurlClient", "CFloors", "AddressPolicy", "RootedFiles", "DevTools", arguments,
             ], linkerSettings: deployed),
         // A service as a user would write it: it has only the public API.
@@ -399,8 +406,8 @@ let package = Package(
             "FleetTests",
             process + [
                 "FleetTestKit", "FleetCommands", "FleetWorker", "FleetDispatcher", "FleetHTTP", "FleetStack",
-                "APISubsystem", "FleetGateway", "FleetClient",
-                "AddressPolicy", "BrowserPool", "DevTools", "FleetChaos", "UsabilitySubsystem",
+                "APISubsystem", "GatewayFeature", "FleetClient",
+                "AddressPolicy", "BrowserPool", "DevTools", "FleetChaos", "UsabilityFeature",
                 "CurlClient", "FleetProfiler", "RawAMQP", "TestSupport", "process-tricks",
             ], exclude: ["Resources"]),
 

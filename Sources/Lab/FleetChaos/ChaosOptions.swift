@@ -1,32 +1,32 @@
 import FleetModel
 
 /// The options of a run.
-public struct ChaosOptions: Sendable {
+package struct ChaosOptions: Sendable {
     /// How long faults last: `brisk` for runs of a few minutes, `full` for as long as in reported incidents.
-    public enum Pace: String, Sendable, CaseIterable, Codable { case brisk, full }
+    package enum Pace: String, Sendable, CaseIterable, Codable { case brisk, full }
 
     /// All random choices depend on it.
-    public var seed: UInt64 = 1
-    public var jobs = 4_000
-    public var workers = 4
-    public var dispatchers = 3
+    package var seed: UInt64 = 1
+    package var jobs = 4_000
+    package var workers = 4
+    package var dispatchers = 3
     /// Nodes of the broker.
-    public var nodes = 1
+    package var nodes = 1
     /// The faults, and how often each is injected.
-    public var faults: [Fault] = Fault.allCases
-    public var injections = 1
+    package var faults: [Fault] = Fault.allCases
+    package var injections = 1
     /// Whether the first injection of each fault runs alone. Later ones can overlap.
-    public var isEachFirstAlone = true
-    public var pace: Pace = .brisk
+    package var isEachFirstAlone = true
+    package var pace: Pace = .brisk
     /// The minimum time for which jobs are enqueued, even without faults.
-    public var length: Duration = .zero
+    package var length: Duration = .zero
     /// Whether some jobs kill the worker that runs them.
-    public var hasPoison = true
+    package var hasPoison = true
 
-    public init() {}
+    package init() {}
 
     /// The selected faults that are possible with this number of broker nodes.
-    public var possibleFaults: [Fault] {
+    package var possibleFaults: [Fault] {
         faults.filter { $0.needsCluster == nil || $0.needsCluster == (nodes > 1) }
     }
 
@@ -46,12 +46,12 @@ public struct ChaosOptions: Sendable {
 }
 
 /// The schedule of faults. It depends only on the options and their seed.
-public struct ChaosPlan: Sendable, Hashable {
-    public let injections: [Injection]
+package struct ChaosPlan: Sendable, Hashable {
+    package let injections: [Injection]
     /// When the last part should have recovered, in milliseconds.
-    public let length: Int
+    package let length: Int
 
-    public init(_ options: ChaosOptions) {
+    package init(_ options: ChaosOptions) {
         var random = SplitMix64(seed: options.seed).split("strikes")
         var builder = Builder(options: options)
         let faults = options.possibleFaults
@@ -65,7 +65,7 @@ public struct ChaosPlan: Sendable, Hashable {
     }
 
     /// One line for each injection.
-    public var text: String { injections.map(\.line).joined(separator: "\n") }
+    package var text: String { injections.map(\.line).joined(separator: "\n") }
 
     private struct Builder {
         let options: ChaosOptions

@@ -3,31 +3,31 @@ import FleetStack
 import FoundationEssentials
 
 /// The result of a run.
-public struct ChaosReport: Sendable {
-    public struct Count: Sendable, Codable {
-        public let name: String
-        public let value: Int
+package struct ChaosReport: Sendable {
+    package struct Count: Sendable, Codable {
+        package let name: String
+        package let value: Int
     }
 
-    public let seed: UInt64
+    package let seed: UInt64
     /// Why the run ended early: a fault could not be injected, so the run proves nothing. nil if all were injected.
-    public let failure: ChaosError?
+    package let failure: ChaosError?
     /// The number of guarantees that are checked.
-    public static let invariants = Checker.invariants
-    public private(set) var violations: [Violation]
+    package static let invariants = Checker.invariants
+    package private(set) var violations: [Violation]
     /// How often each fault was injected.
-    public let faultCounts: [(fault: Fault, count: Int)]
-    public let counts: [Count]
+    package let faultCounts: [(fault: Fault, count: Int)]
+    package let counts: [Count]
     /// Seconds from the kill of a worker until another worker claimed its jobs, if no other fault was active.
-    public let rescueSeconds: [Double]
+    package let rescueSeconds: [Double]
     /// For each fault whose recovery the harness waited for: how long it took; nil if the fleet did not recover.
-    public let recoveries: [(fault: Fault, seconds: Double?)]
+    package let recoveries: [(fault: Fault, seconds: Double?)]
     /// The histories of some jobs for which a guarantee was violated.
-    public let timelines: [String]
+    package let timelines: [String]
     /// One line for each injection, with the evidence that it happened.
-    public let injections: [String]
+    package let injections: [String]
     /// The memory, descriptors, threads and sockets of the fleet's processes.
-    public let footprint: Footprint
+    package let footprint: Footprint
 
     init(_ options: ChaosOptions, _ evidence: Evidence, failure: ChaosError?) {
         self.failure = failure

@@ -10,17 +10,17 @@ import PostgresClient
 import Synchronization
 
 /// One run: starts servers, the fleet, producers and the target, injects the faults, and checks the results.
-public struct ChaosRun: Sendable {
-    public let options: ChaosOptions
-    public let program: ChaosProgram
+package struct ChaosRun: Sendable {
+    package let options: ChaosOptions
+    package let program: ChaosProgram
     /// The directory for servers and logs. It must not exist.
-    public let directory: String
+    package let directory: String
     /// Called with a progress text about once a second.
-    public let progress: @Sendable (String) -> Void
+    package let progress: @Sendable (String) -> Void
     /// When this stream ends, the run injects no more faults, enqueues no more jobs, and checks the results so far.
-    public let halt: AsyncStream<Never>
+    package let halt: AsyncStream<Never>
 
-    public init(
+    package init(
         _ options: ChaosOptions, program: ChaosProgram, directory: String, halt: AsyncStream<Never>,
         progress: @escaping @Sendable (String) -> Void
     ) {
@@ -43,7 +43,7 @@ public struct ChaosRun: Sendable {
     }
 
     /// - Throws: ``ChaosError`` if the harness itself failed.
-    public func perform() async throws -> ChaosReport {
+    package func perform() async throws -> ChaosReport {
         let plan = ChaosPlan(options)
         let volume = try walVolume(plan)
         progress("starting \(options.nodes) broker node(s) and PostgreSQL …")

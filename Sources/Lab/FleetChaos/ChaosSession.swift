@@ -4,7 +4,7 @@ import FleetModel
 import FleetStore
 
 /// The pull worker of a run. It takes session tasks and ordinary pull jobs, and reports their effects to the target.
-public struct ChaosSession: Sendable {
+package struct ChaosSession: Sendable {
     static let subsystems = [Workload.pulledType.subsystem, SessionTask.type.subsystem]
 
     private let name, target, token: String
@@ -13,12 +13,12 @@ public struct ChaosSession: Sendable {
     /// - Parameters:
     ///   - target: the URL of the run's target.
     ///   - urls: the `gaia web` processes, the preferred one first.
-    public init(name: String, target: String, urls: [String], token: String) {
+    package init(name: String, target: String, urls: [String], token: String) {
         (self.name, self.target, self.urls, self.token) = (name, target, urls, token)
     }
 
     /// Works until its task is cancelled.
-    public func run() async throws {
+    package func run() async throws {
         let curl = CurlMulti()
         var client = PullClient(urls: urls, token: token, curl: curl)
         // If one `gaia web` hangs, a renewal can still reach the other within the lease.

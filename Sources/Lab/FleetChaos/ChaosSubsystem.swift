@@ -3,30 +3,30 @@ import FleetModel
 import Glibc
 
 /// The job types of a run and their handlers. Each handler reports its effects and its token to the target.
-public struct ChaosSubsystem: Sendable {
-    public static let name = "chaos"
+package struct ChaosSubsystem: Sendable {
+    package static let name = "chaos"
     private let curl: CurlMulti
     private let target: String
 
     /// - Parameter target: the URL of the run's target, `http://127.0.0.1:PORT`.
-    public init(target: String) {
+    package init(target: String) {
         self.target = target
         curl = CurlMulti(maxConnections: 64, maxConnectionsPerHost: 64, maxInFlight: 256)
     }
 
-    public func close() async { await curl.close() }
+    package func close() async { await curl.close() }
 
     /// Short pauses between attempts, so that all retries finish during the run.
     private static let retry = RetryPolicy(
         backoff: .exponentialFullJitter(base: .milliseconds(100), cap: .seconds(1)), attemptsMax: 20)
 
     /// - Parameter isOldRelease: leaves out one type, so that the worker parks its jobs.
-    public func definitions(isOldRelease: Bool) -> [JobDefinition] {
+    package func definitions(isOldRelease: Bool) -> [JobDefinition] {
         [effect, parent, lock, once, failing, poison] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
     }
 
     /// The only type of the worker for the harness's own jobs.
-    public var probe: JobDefinition {
+    package var probe: JobDefinition {
         JobDefinition(ProbeWork.self, retry: Self.retry) { (work: ProbeWork, _: JobContext) -> Void in
             while let gate = work.gate {
                 let request = CurlRequest(method: "GET", url: "\(target)/gate/\(gate)", timeout: ChaosOptions.patience)

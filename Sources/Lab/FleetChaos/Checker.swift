@@ -2,11 +2,11 @@ import FleetModel
 import FleetStack
 
 /// A guarantee that was violated, and the jobs concerned.
-public struct Violation: Sendable, Codable {
-    public let invariant: String
-    public let text: String
+package struct Violation: Sendable, Codable {
+    package let invariant: String
+    package let text: String
     /// Some of the jobs concerned.
-    public let keys: [String]
+    package let keys: [String]
 }
 
 /// All records of a run.

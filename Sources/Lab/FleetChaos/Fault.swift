@@ -1,5 +1,5 @@
 /// The faults that can be injected.
-public enum Fault: String, Sendable, CaseIterable, Codable {
+package enum Fault: String, Sendable, CaseIterable, Codable {
     // Processes of the fleet.
     /// Kills a worker (SIGKILL). Its supervisor starts another.
     case workerKill = "worker-kill"
@@ -93,7 +93,7 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
 
     /// The part of the system that a fault affects. A part never has two faults at once, because their effects could not be told
     /// apart.
-    public enum Part: Sendable, Hashable, Codable {
+    package enum Part: Sendable, Hashable, Codable {
         case worker(Int)
         case dispatcher(Int)
         case web(Int)
@@ -189,15 +189,15 @@ public enum Fault: String, Sendable, CaseIterable, Codable {
 }
 
 /// One scheduled fault.
-public struct Injection: Sendable, Codable, Hashable {
-    public let number: Int
+package struct Injection: Sendable, Codable, Hashable {
+    package let number: Int
     /// Milliseconds after the start of the load.
-    public let at: Int
-    public let fault: Fault
-    public let part: Fault.Part
-    public let milliseconds: Int
+    package let at: Int
+    package let fault: Fault
+    package let part: Fault.Part
+    package let milliseconds: Int
     /// A random number for other choices: a direction, a link, a node.
-    public let choice: Int
+    package let choice: Int
 
     /// When its part should have recovered.
     var end: Int { at + milliseconds + fault.recoverySeconds * 1_000 }
@@ -206,7 +206,7 @@ public struct Injection: Sendable, Codable, Hashable {
         Injection(number: number, at: at, fault: fault, part: part, milliseconds: milliseconds, choice: choice)
     }
 
-    public var line: String {
+    package var line: String {
         let seconds = Double(at) / 1_000
         let length = milliseconds > 0 ? " for \(milliseconds) ms" : ""
         return "\(number)  \(Seconds.text(seconds))  \(fault.rawValue) \(part.name)\(length)"
@@ -214,7 +214,7 @@ public struct Injection: Sendable, Codable, Hashable {
 }
 
 extension Fault.Part {
-    public var name: String {
+    package var name: String {
         switch self {
         case .worker(let number): "worker-\(number)"
         case .dispatcher(let number): "dispatcher-\(number)"

@@ -1,21 +1,21 @@
 /// The memory, descriptors, threads and sockets of the fleet's processes during a run, sampled once a second.
-public struct Footprint: Sendable, Codable {
-    public struct Sample: Sendable, Codable {
+package struct Footprint: Sendable, Codable {
+    package struct Sample: Sendable, Codable {
         /// Seconds since the load began.
-        public let at: Double
+        package let at: Double
         /// The name of the process in the ledger, such as `worker-1.2` for the second process of `worker-1`.
-        public let process: String
-        public let residentBytes, descriptors, threads, sockets: Int
+        package let process: String
+        package let residentBytes, descriptors, threads, sockets: Int
     }
 
     /// Connections of the whole fleet to the database.
-    public struct Connections: Sendable, Codable {
-        public let at: Double
-        public let count: Int
+    package struct Connections: Sendable, Codable {
+        package let at: Double
+        package let count: Int
     }
 
-    public internal(set) var samples: [Sample] = []
-    public internal(set) var connections: [Connections] = []
+    package internal(set) var samples: [Sample] = []
+    package internal(set) var connections: [Connections] = []
 
     /// The limits for one process. They are several times higher than the values measured under load.
     static let residentBytesMax = 160 << 20
@@ -29,7 +29,7 @@ public struct Footprint: Sendable, Codable {
 // MARK: - Growth
 
 extension Footprint {
-    public enum Measure: String, Sendable, CaseIterable {
+    package enum Measure: String, Sendable, CaseIterable {
         case memory, descriptors, threads, sockets, connections
 
         /// A smaller increase does not count as growth: a percentage, or an absolute value if that is more. Connection pools and
@@ -46,22 +46,22 @@ extension Footprint {
 
     /// How one measure of one process changed: the medians of the second fifth of its samples, after the warm-up, and of the last
     /// fifth.
-    public struct Trend: Sendable {
+    package struct Trend: Sendable {
         /// The process, or `database` for the connections of the whole fleet.
-        public let name: String
-        public let measure: Measure
-        public let early, late, most: Double
+        package let name: String
+        package let measure: Measure
+        package let early, late, most: Double
 
-        public var isFlat: Bool {
+        package var isFlat: Bool {
             let tolerance = measure.tolerance
             return late - early <= max(tolerance.least, early * tolerance.percent / 100)
         }
     }
 
     /// The names of all processes, sorted.
-    public var processes: [String] { Set(samples.map(\.process)).sorted() }
+    package var processes: [String] { Set(samples.map(\.process)).sorted() }
 
-    public func values(_ measure: Measure, of process: String) -> [(at: Double, value: Double)] {
+    package func values(_ measure: Measure, of process: String) -> [(at: Double, value: Double)] {
         if measure == .connections { return connections.map { ($0.at, Double($0.count)) } }
         return samples.filter { $0.process == process }.map { sample in
             let value =
@@ -76,7 +76,7 @@ extension Footprint {
     }
 
     /// The trend of every measure of every process with enough samples.
-    public var trends: [Trend] {
+    package var trends: [Trend] {
         let each: [(String, Measure)] =
             processes.flatMap { name in
                 [Measure.memory, .descriptors, .threads, .sockets].map { (name, $0) }

@@ -4,7 +4,7 @@ import Glibc
 
 /// A network namespace for this process and all processes that it starts. In it, the kernel can drop packets between the nodes of
 /// a broker without affecting the machine's own network. It has only a loopback device.
-public enum PrivateNetwork {
+package enum PrivateNetwork {
     /// The environment variable with the name of the namespace. It must match the actual namespace. Otherwise, if somebody set it
     /// by mistake, the machine's own packets would be dropped.
     private static let mark = "GAIA_CHAOS_NAMESPACE"
@@ -13,13 +13,13 @@ public enum PrivateNetwork {
         (try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/ns/net")) ?? ""
     }
 
-    public static var isEntered: Bool { ProcessInfo.processInfo.environment[mark] == present }
+    package static var isEntered: Bool { ProcessInfo.processInfo.environment[mark] == present }
 
     /// Executes the same program again in a new namespace. Does not return unless it fails.
     ///
     /// - Parameter arguments: without the program's name.
     /// - Throws: ``ChaosError`` if this is not allowed or the tools are missing.
-    public static func enter(executable: String, arguments: [String]) async throws {
+    package static func enter(executable: String, arguments: [String]) async throws {
         let setUp = "ip link set lo up && iptables --wait --list-rules INPUT >/dev/null"
         do {
             let trial = try ChildProcess.start(

@@ -4,13 +4,13 @@ import Glibc
 import Synchronization
 
 /// The commands that start the processes of a run: program and arguments. The option `--name` is added.
-public struct ChaosProgram: Sendable {
+package struct ChaosProgram: Sendable {
     /// Starts a worker with the handlers of ``ChaosSubsystem``.
-    public var worker: [String]
-    public var dispatcher: [String]
-    public var web: [String]
+    package var worker: [String]
+    package var dispatcher: [String]
+    package var web: [String]
     /// Starts a ``ChaosSession``.
-    public var session: [String]
+    package var session: [String]
 
     /// The library that shifts the clock of a process; nil if it was not built.
     var clockLibrary: String? {
@@ -20,7 +20,7 @@ public struct ChaosProgram: Sendable {
         return FileManager.default.fileExists(atPath: path) ? path : nil
     }
 
-    public init(worker: [String], dispatcher: [String], web: [String], session: [String]) {
+    package init(worker: [String], dispatcher: [String], web: [String], session: [String]) {
         self.worker = worker
         self.dispatcher = dispatcher
         self.web = web
@@ -217,8 +217,8 @@ final class Supervisor: Sendable {
 }
 
 /// The harness itself failed, for example because it could not inject a fault. Such a run proves nothing.
-public struct ChaosError: Error, CustomStringConvertible, Sendable {
-    public let description: String
+package struct ChaosError: Error, CustomStringConvertible, Sendable {
+    package let description: String
     init(_ description: String) { self.description = description }
 }
 

@@ -8,9 +8,9 @@ import Synchronization
 ///
 /// By default it ends with this process, even if this process is killed. One thread per child waits in poll(2) and collects its
 /// output and its exit status. So no child stays a zombie, and no signal is sent to an id that the system may have reused.
-public final class ChildProcess: Sendable {
+package final class ChildProcess: Sendable {
     /// Where the child's standard output and standard error go. Its standard input is empty.
-    public enum Output: Sendable, Hashable {
+    package enum Output: Sendable, Hashable {
         /// The same as for this process.
         case inherit
         /// Discarded.
@@ -22,13 +22,13 @@ public final class ChildProcess: Sendable {
     }
 
     /// How a process ended.
-    public enum ExitStatus: Sendable, Hashable, CustomStringConvertible {
+    package enum ExitStatus: Sendable, Hashable, CustomStringConvertible {
         case exited(Int32)
         case signalled(Int32)
 
-        public var isSuccess: Bool { self == .exited(0) }
+        package var isSuccess: Bool { self == .exited(0) }
 
-        public var description: String {
+        package var description: String {
             switch self {
             case .exited(let code): "exited with code \(code)"
             case .signalled(let signal): "was killed by signal \(signal)"
@@ -37,7 +37,7 @@ public final class ChildProcess: Sendable {
     }
 
     /// The maximum of captured output. If a child writes more, the rest is dropped and the child continues.
-    public static let captureBytesMax = 16 << 20
+    package static let captureBytesMax = 16 << 20
 
     private struct State {
         var status: ExitStatus?
@@ -49,9 +49,9 @@ public final class ChildProcess: Sendable {
         var isTruncated = false
     }
 
-    public let processID: Int32
+    package let processID: Int32
     /// The file that was executed.
-    public let executable: String
+    package let executable: String
     private let state = Mutex(State())
 
     private init(processID: Int32, executable: String) {
@@ -71,7 +71,7 @@ public final class ChildProcess: Sendable {
     ///   - ownSession: whether it gets its own session, so that Ctrl-C in the terminal does not reach it.
     ///   - user: the user to run it as, which is possible only for root; nil for the current user.
     /// - Throws: ``StackError``.
-    public static func start(
+    package static func start(
         executable: String,
         arguments: [String] = [],
         environment: [String: String]? = nil,
@@ -145,7 +145,7 @@ public final class ChildProcess: Sendable {
     }
 
     /// Sends a signal. Does nothing if the child has ended.
-    public func signal(_ number: Int32) throws {
+    package func signal(_ number: Int32) throws {
         try state.withLock { state in
             // The exit status is collected under the same lock. Until then the system does not reuse the id.
             guard state.status == nil else { return }
@@ -159,24 +159,24 @@ public final class ChildProcess: Sendable {
     ///
     /// - Returns: false if it has ended.
     @discardableResult
-    public func pause() async throws -> Bool {
+    package func pause() async throws -> Bool {
         try signal(SIGSTOP)
         return try await awaitStopped(of: processID, executable) { isRunning }
     }
 
     /// Waits until the child has ended, and returns how.
-    public func exitStatus() async -> ExitStatus {
+    package func exitStatus() async -> ExitStatus {
         while true {
             if let status = await nextStatus(within: nil) { return status }
         }
     }
 
     /// Waits until the child has ended, and returns how; nil if it still runs after the time limit.
-    public func exitStatus(within limit: Duration) async -> ExitStatus? { await nextStatus(within: limit) }
+    package func exitStatus(within limit: Duration) async -> ExitStatus? { await nextStatus(within: limit) }
 
     /// Stops the child with SIGTERM, or with SIGKILL after the grace period. Returns how it ended.
     @discardableResult
-    public func stop(grace: Duration = .seconds(10)) async throws -> ExitStatus {
+    package func stop(grace: Duration = .seconds(10)) async throws -> ExitStatus {
         try signal(SIGTERM)
         if let status = await exitStatus(within: grace) { return status }
         try signal(SIGKILL)
@@ -184,22 +184,22 @@ public final class ChildProcess: Sendable {
     }
 
     /// Whether it has not ended yet.
-    public var isRunning: Bool { state.withLock { $0.status == nil } }
+    package var isRunning: Bool { state.withLock { $0.status == nil } }
 
     /// The captured standard output and standard error so far, in order of arrival.
-    public var capturedOutput: String { state.withLock { String(decoding: $0.output, as: UTF8.self) } }
+    package var capturedOutput: String { state.withLock { String(decoding: $0.output, as: UTF8.self) } }
 
     /// The part of ``capturedOutput`` from standard output.
-    public var standardOutput: String { part(isOutput: true) }
+    package var standardOutput: String { part(isOutput: true) }
 
     /// The part of ``capturedOutput`` from standard error.
-    public var standardError: String { part(isOutput: false) }
+    package var standardError: String { part(isOutput: false) }
 
     /// Whether some output was dropped; see ``captureBytesMax``.
-    public var isOutputTruncated: Bool { state.withLock { $0.isTruncated } }
+    package var isOutputTruncated: Bool { state.withLock { $0.isTruncated } }
 
     /// Waits until the captured output contains a text. Returns false if the child ends or the time limit passes first.
-    public func awaitOutput(containing text: String, within limit: Duration) async throws -> Bool {
+    package func awaitOutput(containing text: String, within limit: Duration) async throws -> Bool {
         let found: Bool? = try await polling(within: limit, every: .milliseconds(10)) {
             let ended = !isRunning
             if capturedOutput.contains(text) { return true }
@@ -320,7 +320,7 @@ extension ChildProcess {
     /// The path of a program, searched for in PATH. A name with a slash is returned as it is.
     ///
     /// - Throws: ``StackError`` if it is not found.
-    public static func located(_ executable: String) throws -> String {
+    package static func located(_ executable: String) throws -> String {
         guard !executable.contains("/") else { return executable }
         let path = ProcessInfo.processInfo.environment["PATH"] ?? "/usr/local/bin:/usr/bin:/bin"
         for directory in path.split(separator: ":") {

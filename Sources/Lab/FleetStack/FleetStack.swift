@@ -24,9 +24,9 @@
 /// ``ChildProcess`` starts any other child process.
 
 /// Why a server or a child could not be started, reached or stopped, and what to do.
-public struct StackError: Error, Sendable, CustomStringConvertible {
+package struct StackError: Error, Sendable, CustomStringConvertible {
     /// The kind of the problem, for code that handles it.
-    public enum Kind: Sendable, Hashable {
+    package enum Kind: Sendable, Hashable {
         /// A Debian package is not installed; `apt` is its name.
         case missingPackage(apt: String)
         /// The directory cannot be used: it belongs to another user, or the servers' users cannot reach it.
@@ -47,11 +47,11 @@ public struct StackError: Error, Sendable, CustomStringConvertible {
         case system(errno: Int32)
     }
 
-    public let kind: Kind
+    package let kind: Kind
     /// What happened and what to do, in full sentences.
-    public let description: String
+    package let description: String
 
-    public init(_ kind: Kind, _ description: String) {
+    package init(_ kind: Kind, _ description: String) {
         self.kind = kind
         self.description = description
     }

@@ -2,17 +2,17 @@ import FoundationEssentials
 
 /// A client for RabbitMQ's management plugin on the loopback address. It takes some milliseconds, while rabbitmqctl needs 1.5 s
 /// to start Erlang.
-public struct ManagementAPI: Sendable {
+package struct ManagementAPI: Sendable {
     private let port: UInt16
     private let authorization: String
 
-    public init(port: UInt16, user: String, password: String) {
+    package init(port: UInt16, user: String, password: String) {
         self.port = port
         authorization = Data("\(user):\(password)".utf8).base64EncodedString()
     }
 
     /// Creates a virtual host in which this user has all permissions.
-    public func createVirtualHost(_ name: String, user: String) async throws {
+    package func createVirtualHost(_ name: String, user: String) async throws {
         let host = Self.escaped(name)
         _ = try await send("PUT", "/api/vhosts/\(host)", body: "{}")
         let all = #"{"configure":".*","write":".*","read":".*"}"#
@@ -20,14 +20,14 @@ public struct ManagementAPI: Sendable {
     }
 
     /// Deletes a virtual host with its queues.
-    public func deleteVirtualHost(_ name: String) async throws {
+    package func deleteVirtualHost(_ name: String) async throws {
         _ = try await send("DELETE", "/api/vhosts/\(Self.escaped(name))")
     }
 
     /// Sends a request and returns the body of the response. Any status other than 2xx is an error.
     ///
     /// - Parameter path: already percent-encoded, with a leading slash.
-    public func send(_ method: String, _ path: String, body: String = "") async throws -> String {
+    package func send(_ method: String, _ path: String, body: String = "") async throws -> String {
         let head = [
             "\(method) \(path) HTTP/1.0", "Host: 127.0.0.1:\(port)", "Authorization: Basic \(authorization)",
             "Content-Type: application/json", "Content-Length: \(body.utf8.count)", "", "",

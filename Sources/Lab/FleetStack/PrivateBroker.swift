@@ -8,29 +8,29 @@ import Glibc
 ///
 /// A node boots in about 3 s on two idle cores, compared with 9 s as the package starts it. The reasons: it loads only the
 /// plugins that it needs, and its threads spin for a moment before they sleep. Measure it with `time ./gaia stack up`.
-public final class PrivateBroker: Sendable, PrivateServer {
-    public struct Options: Sendable, PrivateServerOptions {
+package final class PrivateBroker: Sendable, PrivateServer {
+    package struct Options: Sendable, PrivateServerOptions {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
-        public var directory: String
+        package var directory: String
         /// Whether to run the management and Prometheus plugins. Without them, ``PrivateBroker/createVirtualHost(_:)`` is much
         /// slower.
-        public var management: Bool
+        package var management: Bool
         /// Whether to listen with TLS too, with certificates created for it.
-        public var tls: Bool
+        package var tls: Bool
         /// Settings for rabbitmq.conf. They override the defaults.
-        public var settings: [String: String]
+        package var settings: [String: String]
         /// More plugins to enable.
-        public var plugins: [String]
+        package var plugins: [String]
         /// Whether the node keeps running when this process ends.
-        public var detached: Bool
+        package var detached: Bool
         /// Where packages are installed.
-        public var prefix: String
+        package var prefix: String
         /// How long the start may take. The default is much longer than usual, for machines under load.
-        public var startLimit: Duration
+        package var startLimit: Duration
         /// The cluster that the node belongs to; nil for a single node.
         var membership: ClusterMembership?
 
-        public init(
+        package init(
             directory: String,
             management: Bool = true,
             tls: Bool = false,
@@ -95,7 +95,7 @@ public final class PrivateBroker: Sendable, PrivateServer {
     /// Starts a node, or attaches to the one that already runs in this directory. It is ready when this returns.
     ///
     /// - Throws: ``StackError``. If the node did not start, the message has the end of its log.
-    public static func start(_ options: Options) async throws -> PrivateBroker {
+    package static func start(_ options: Options) async throws -> PrivateBroker {
         _ = try BrokerPackage.locate(prefix: options.prefix)
         return try await startOrAttach(options)
     }
@@ -103,41 +103,41 @@ public final class PrivateBroker: Sendable, PrivateServer {
     /// Attaches to a running node.
     ///
     /// - Throws: ``StackError`` of kind `notRunning` if none runs there.
-    public static func attach(directory path: String) throws -> PrivateBroker { try loadRunning(directory: path) }
+    package static func attach(directory path: String) throws -> PrivateBroker { try loadRunning(directory: path) }
 
     // MARK: Addresses
 
     /// The AMQP URL of the default virtual host, with the user `gaia`, an administrator with access to every virtual host.
-    public var amqpURL: String {
+    package var amqpURL: String {
         url("amqp", layout.record.amqpPort, host: Self.defaultVirtualHost)
     }
 
     /// The same with TLS; nil if the node was started without TLS.
-    public var amqpsURL: String? {
+    package var amqpsURL: String? {
         layout.record.tls ? url("amqps", layout.record.amqpsPort, host: Self.defaultVirtualHost) : nil
     }
 
     /// The certificate authority to trust with ``amqpsURL``.
-    public var tlsAuthorityFile: String? { layout.record.tls ? layout.authority.authority : nil }
+    package var tlsAuthorityFile: String? { layout.record.tls ? layout.authority.authority : nil }
 
     /// A client certificate that the node accepts, and its key.
-    public var tlsClientCertificate: (certificate: String, key: String)? {
+    package var tlsClientCertificate: (certificate: String, key: String)? {
         layout.record.tls ? (layout.authority.client, layout.authority.clientKey) : nil
     }
 
     /// The web page and API of the management plugin. Log in as `gaia` with ``password``.
-    public var managementURL: String? {
+    package var managementURL: String? {
         layout.record.management ? "http://127.0.0.1:\(layout.record.managementPort)" : nil
     }
 
     /// The URL that Prometheus scrapes. Add `/detailed` or `/per-object` for metrics of each queue. nil without management.
-    public var metricsURL: String? {
+    package var metricsURL: String? {
         guard layout.record.management, let port = layout.record.metricsPort else { return nil }
         return "http://127.0.0.1:\(port)/metrics"
     }
 
     /// A client for the management API.
-    public var management: ManagementAPI? {
+    package var management: ManagementAPI? {
         guard layout.record.management else { return nil }
         return ManagementAPI(port: layout.record.managementPort, user: Self.user, password: password)
     }
@@ -146,27 +146,27 @@ public final class PrivateBroker: Sendable, PrivateServer {
     static let defaultVirtualHost = "%2F"
 
     /// The user in all URLs.
-    public static let user = "gaia"
+    package static let user = "gaia"
 
     /// A random password, chosen when the directory was created.
-    public var password: String { layout.record.password }
+    package var password: String { layout.record.password }
 
     /// The process id of the Erlang VM; 0 if it does not run.
-    public var processID: Int32 { processes[BrokerLayout.node].flatMap { $0.isAlive ? $0.processID : nil } ?? 0 }
+    package var processID: Int32 { processes[BrokerLayout.node].flatMap { $0.isAlive ? $0.processID : nil } ?? 0 }
 
-    public var isRunning: Bool { processes.isAlive(BrokerLayout.node) }
+    package var isRunning: Bool { processes.isAlive(BrokerLayout.node) }
 
     /// The Erlang node name, as in RabbitMQ's own tables.
-    public var nodeName: String { layout.record.nodeName }
+    package var nodeName: String { layout.record.nodeName }
 
     /// The port on 127.0.0.1 that the other nodes of its cluster connect to.
-    public var distributionPort: UInt16 { layout.record.distributionPort }
+    package var distributionPort: UInt16 { layout.record.distributionPort }
 
     /// The address from which it connects to the other nodes; nil for a single node.
-    public var distributionSource: String? { layout.record.membership?.source }
+    package var distributionSource: String? { layout.record.membership?.source }
 
     /// The node's log.
-    public var logFile: String { layout.nodeLog }
+    package var logFile: String { layout.nodeLog }
 
     private func url(_ scheme: String, _ port: UInt16, host: String) -> String {
         Self.url(scheme, [port], password: password, virtualHost: host)
@@ -181,17 +181,17 @@ public final class PrivateBroker: Sendable, PrivateServer {
     // MARK: Administration
 
     /// Runs rabbitmqctl on this node and returns its output. Takes a second or two, because it starts an Erlang VM.
-    public func control(_ arguments: [String]) async throws -> String {
+    package func control(_ arguments: [String]) async throws -> String {
         try await tool("rabbitmqctl", arguments)
     }
 
     /// Runs another of RabbitMQ's tools, such as `rabbitmq-queues`.
-    public func tool(_ name: String, _ arguments: [String]) async throws -> String {
+    package func tool(_ name: String, _ arguments: [String]) async throws -> String {
         try await layout.tool(name, arguments).run()
     }
 
     /// Creates a virtual host and returns its AMQP URL.
-    public func createVirtualHost(_ name: String) async throws -> String {
+    package func createVirtualHost(_ name: String) async throws -> String {
         if let management {
             try await management.createVirtualHost(name, user: Self.user)
         } else {
@@ -202,7 +202,7 @@ public final class PrivateBroker: Sendable, PrivateServer {
     }
 
     /// Deletes a virtual host with all its queues and closes the connections to it.
-    public func deleteVirtualHost(_ name: String) async throws {
+    package func deleteVirtualHost(_ name: String) async throws {
         if let management {
             try await management.deleteVirtualHost(name)
         } else {
@@ -215,7 +215,7 @@ public final class PrivateBroker: Sendable, PrivateServer {
     /// Shuts down. When this returns, all its processes have ended and its ports are free. The data are kept.
     ///
     /// Takes a second without the management plugin and six with it, because RabbitMQ 3.10 waits 5 s for its statistics.
-    public func stop() async throws {
+    package func stop() async throws {
         try await layout.directory.withLock(within: .seconds(120)) {
             try await processes.end(BrokerLayout.node, by: [(SIGTERM, .seconds(40))])
             try await mapper?.end()
@@ -226,20 +226,20 @@ public final class PrivateBroker: Sendable, PrivateServer {
     }
 
     /// Stops and starts on the same ports and data.
-    public func restart() async throws {
+    package func restart() async throws {
         try await stop()
         try await startAgain()
     }
 
     /// Kills the node (SIGKILL) and waits until it has ended. The port mapper keeps running.
-    public func kill() throws {
+    package func kill() throws {
         try processes.signal(BrokerLayout.node, SIGKILL)
         _ = try processes[BrokerLayout.node]?.awaitEnd(within: .seconds(10))
     }
 
     /// Kills a single node and deletes its data. After ``startAgain()`` it has its users, virtual hosts and permissions, like a new
     /// server that an operator has set up. Queues, exchanges, policies and messages are lost.
-    public func killAndWipeDisk() async throws {
+    package func killAndWipeDisk() async throws {
         guard layout.record.membership == nil else {
             throw StackError(.refused, "\(nodeName) is a node of a cluster. Only a single node can lose its disk.")
         }
@@ -249,14 +249,14 @@ public final class PrivateBroker: Sendable, PrivateServer {
     }
 
     /// Starts again on the same ports and data, after ``kill()`` or ``stop()``.
-    public func startAgain() async throws { try await startIfStopped() }
+    package func startAgain() async throws { try await startIfStopped() }
 
     /// Pauses the node (SIGSTOP). Connections stay open, but nothing answers, as with a machine that hangs. Returns when the
     /// process has stopped.
-    public func pause() async throws { try await processes.pause(BrokerLayout.node) }
+    package func pause() async throws { try await processes.pause(BrokerLayout.node) }
 
     /// Resumes a paused node.
-    public func resume() throws { try processes.signal(BrokerLayout.node, SIGCONT) }
+    package func resume() throws { try processes.signal(BrokerLayout.node, SIGCONT) }
 }
 
 // MARK: - Starting

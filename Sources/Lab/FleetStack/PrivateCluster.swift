@@ -12,22 +12,22 @@ import Glibc
 /// All nodes boot at the same time and find each other by name. The first one that gets the shared lock starts the cluster. Three
 /// nodes are ready after 6 s on two idle cores, and take 120 MB each. Measure it with `time ./gaia stack up --nodes 3`. The nodes
 /// have no management plugin, because it would double the time.
-public final class PrivateCluster: Sendable {
-    public struct Options: Sendable {
+package final class PrivateCluster: Sendable {
+    package struct Options: Sendable {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
-        public var directory: String
+        package var directory: String
         /// The number of nodes, 2 to 7. An even number tolerates no more lost nodes than one node less.
-        public var nodes: Int
+        package var nodes: Int
         /// Settings for each node's rabbitmq.conf. They override the defaults.
-        public var settings: [String: String]
+        package var settings: [String: String]
         /// Whether the nodes keep running when this process ends.
-        public var detached: Bool
+        package var detached: Bool
         /// Where packages are installed.
-        public var prefix: String
+        package var prefix: String
         /// How long the start may take.
-        public var startLimit: Duration
+        package var startLimit: Duration
 
-        public init(
+        package init(
             directory: String,
             nodes: Int = 3,
             settings: [String: String] = [:],
@@ -45,10 +45,10 @@ public final class PrivateCluster: Sendable {
     }
 
     /// The possible numbers of nodes.
-    public static let nodeCounts = 2...7
+    package static let nodeCounts = 2...7
 
     /// The nodes. Each can be killed, paused, stopped and started on its own.
-    public let nodes: [PrivateBroker]
+    package let nodes: [PrivateBroker]
     private let files: ClusterDirectory
 
     private init(_ files: ClusterDirectory, nodes: [PrivateBroker]) {
@@ -60,7 +60,7 @@ public final class PrivateCluster: Sendable {
     /// connected.
     ///
     /// - Throws: ``StackError``. If a node did not start, the message has the end of its log.
-    public static func start(_ options: Options) async throws -> PrivateCluster {
+    package static func start(_ options: Options) async throws -> PrivateCluster {
         guard nodeCounts.contains(options.nodes) else {
             throw StackError(
                 .refused,
@@ -87,7 +87,7 @@ public final class PrivateCluster: Sendable {
     /// Attaches to a cluster whose nodes all run.
     ///
     /// - Throws: ``StackError`` of kind `notRunning` if one does not run.
-    public static func attach(directory path: String) throws -> PrivateCluster {
+    package static func attach(directory path: String) throws -> PrivateCluster {
         let cluster = try load(directory: path)
         if let missing = cluster.nodes.first(where: { !$0.isRunning }) {
             throw StackError(
@@ -114,7 +114,7 @@ public final class PrivateCluster: Sendable {
     // MARK: Addresses
 
     /// One URL with all nodes. An AMQP client of the fleet connects to one that answers.
-    public var amqpURL: String { url(virtualHost: PrivateBroker.defaultVirtualHost) }
+    package var amqpURL: String { url(virtualHost: PrivateBroker.defaultVirtualHost) }
 
     private func url(virtualHost: String) -> String {
         PrivateBroker.url(
@@ -126,13 +126,13 @@ public final class PrivateCluster: Sendable {
     }
 
     /// The password of the user `gaia`, the same on every node.
-    public var password: String { files.record.secrets.password }
+    package var password: String { files.record.secrets.password }
 
     /// The node with this name.
-    public func node(_ name: String) -> PrivateBroker? { nodes.first { $0.nodeName == name } }
+    package func node(_ name: String) -> PrivateBroker? { nodes.first { $0.nodeName == name } }
 
     /// Creates a virtual host and returns its URL with all nodes.
-    public func createVirtualHost(_ name: String) async throws -> String {
+    package func createVirtualHost(_ name: String) async throws -> String {
         _ = try await anyNode().createVirtualHost(name)
         return url(virtualHost: ManagementAPI.escaped(name))
     }
@@ -140,16 +140,16 @@ public final class PrivateCluster: Sendable {
     // MARK: Stopping and starting
 
     /// Whether every node runs.
-    public var isRunning: Bool { nodes.allSatisfy(\.isRunning) }
+    package var isRunning: Bool { nodes.allSatisfy(\.isRunning) }
 
     /// Shuts all nodes down at the same time. When this returns, all processes have ended and the ports are free. The data are
     /// kept.
-    public func stop() async throws {
+    package func stop() async throws {
         try await files.directory.withLock(within: .seconds(120)) { try await end() }
     }
 
     /// Starts the nodes that do not run.
-    public func startAgain(within limit: Duration = .seconds(600)) async throws {
+    package func startAgain(within limit: Duration = .seconds(600)) async throws {
         try await files.directory.withLock(within: limit) {
             _ = try await Self.boot(files) { index in
                 try await self.nodes[index].startAgain()
@@ -273,12 +273,12 @@ extension PrivateCluster {
 
 extension PrivateCluster {
     /// A member of a quorum queue.
-    public struct QuorumMember: Sendable, Hashable, Decodable {
-        public let node: String
+    package struct QuorumMember: Sendable, Hashable, Decodable {
+        package let node: String
         /// `leader`, `follower`, or why the node has no member, such as `noproc` or `nodedown` with the node's name.
-        public let state: String
+        package let state: String
         /// The index of the last committed log entry that the node knows; nil if unknown.
-        public let commitIndex: Int?
+        package let commitIndex: Int?
 
         private enum CodingKeys: String, CodingKey {
             case node = "Node Name"
@@ -286,7 +286,7 @@ extension PrivateCluster {
             case commitIndex = "Commit Index"
         }
 
-        public init(from decoder: any Decoder) throws {
+        package init(from decoder: any Decoder) throws {
             let container = try decoder.container(keyedBy: CodingKeys.self)
             node = try container.decode(String.self, forKey: .node)
             // An Erlang tuple is written as an array.
@@ -299,7 +299,7 @@ extension PrivateCluster {
     }
 
     /// The members of a quorum queue, as reported by the first running node (`rabbitmq-queues quorum_status`).
-    public func quorum(of queue: String, virtualHost: String = "/") async throws -> [QuorumMember] {
+    package func quorum(of queue: String, virtualHost: String = "/") async throws -> [QuorumMember] {
         let text = try await anyNode().tool(
             "rabbitmq-queues",
             ["quorum_status", queue, "--vhost", virtualHost, "--formatter", "json"]
@@ -319,7 +319,7 @@ extension PrivateCluster {
     ///
     /// - Returns: the leader's node.
     @discardableResult
-    public func awaitQuorum(
+    package func awaitQuorum(
         of queue: String,
         virtualHost: String = "/",
         within limit: Duration = .seconds(120)

@@ -4,23 +4,23 @@ import Glibc
 /// A private PostgreSQL server with one database, `gaia`.
 ///
 /// It is as durable as a server in production: fsync is on, and a commit waits for it.
-public final class PrivateDatabase: Sendable, PrivateServer {
-    public struct Options: Sendable, PrivateServerOptions {
+package final class PrivateDatabase: Sendable, PrivateServer {
+    package struct Options: Sendable, PrivateServerOptions {
         /// The directory for all its files. It is created if absent. If it has data from an earlier start, they are kept.
-        public var directory: String
+        package var directory: String
         /// Settings for postgresql.conf. They override the defaults. Put text values in single quotes.
-        public var settings: [String: String]
+        package var settings: [String: String]
         /// Whether the server keeps running when this process ends.
-        public var detached: Bool
+        package var detached: Bool
         /// Where packages are installed.
-        public var prefix: String
+        package var prefix: String
         /// How long the start may take, including recovery after a kill.
-        public var startLimit: Duration
+        package var startLimit: Duration
         /// A separate directory for the write-ahead log, in small segments. If nil, the log is with the data. Used only when
         /// the data directory is created.
-        public var logDirectory: String?
+        package var logDirectory: String?
 
-        public init(
+        package init(
             directory: String,
             settings: [String: String] = [:],
             detached: Bool = false,
@@ -57,7 +57,7 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     /// Starts a server, or attaches to the one that already runs in this directory. It is ready when this returns.
     ///
     /// - Throws: ``StackError``. If the server did not start, the message has the end of its log.
-    public static func start(_ options: Options) async throws -> PrivateDatabase {
+    package static func start(_ options: Options) async throws -> PrivateDatabase {
         _ = try DatabasePackage.locate(prefix: options.prefix)
         return try await startOrAttach(options)
     }
@@ -65,29 +65,29 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     /// Attaches to a running server.
     ///
     /// - Throws: ``StackError`` of kind `notRunning` if none runs there.
-    public static func attach(directory path: String) throws -> PrivateDatabase { try loadRunning(directory: path) }
+    package static func attach(directory path: String) throws -> PrivateDatabase { try loadRunning(directory: path) }
 
     // MARK: Addresses
 
     /// The URL of the database `gaia`, with the superuser `gaia`.
-    public var url: String { url(database: Self.database) }
+    package var url: String { url(database: Self.database) }
 
     /// The user in all URLs.
-    public static let user = "gaia"
+    package static let user = "gaia"
 
     /// The database that always exists.
-    public static let database = "gaia"
+    package static let database = "gaia"
 
     /// A random password, chosen when the directory was created.
-    public var password: String { layout.record.password }
+    package var password: String { layout.record.password }
 
     /// The process id of the postmaster; 0 if it does not run.
-    public var processID: Int32 { processes[DatabaseLayout.server].flatMap { $0.isAlive ? $0.processID : nil } ?? 0 }
+    package var processID: Int32 { processes[DatabaseLayout.server].flatMap { $0.isAlive ? $0.processID : nil } ?? 0 }
 
-    public var isRunning: Bool { processes.isAlive(DatabaseLayout.server) }
+    package var isRunning: Bool { processes.isAlive(DatabaseLayout.server) }
 
     /// The server's log.
-    public var logFile: String { layout.log }
+    package var logFile: String { layout.log }
 
     private func url(database: String) -> String {
         let name = ManagementAPI.escaped(database)
@@ -97,18 +97,18 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     // MARK: Administration
 
     /// Creates a database and returns its URL.
-    public func createDatabase(_ name: String) async throws -> String {
+    package func createDatabase(_ name: String) async throws -> String {
         _ = try await psql("create database \(Self.quoted(name))", database: "postgres")
         return url(database: name)
     }
 
     /// Drops a database and closes the connections to it.
-    public func dropDatabase(_ name: String) async throws {
+    package func dropDatabase(_ name: String) async throws {
         _ = try await psql("drop database if exists \(Self.quoted(name)) with (force)", database: "postgres")
     }
 
     /// Runs SQL and returns its rows, one a line, with `|` between columns.
-    public func psql(_ sql: String, database: String = "gaia") async throws -> String {
+    package func psql(_ sql: String, database: String = "gaia") async throws -> String {
         try await layout.psql(sql, database: database).run()
     }
 
@@ -119,20 +119,20 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     // MARK: Backups
 
     /// A backup of one database. Its file is in the server's directory.
-    public struct Dump: Sendable {
-        public let database: String
-        public let file: String
+    package struct Dump: Sendable {
+        package let database: String
+        package let file: String
     }
 
     /// Backs up a database with `pg_dump`.
-    public func dump(database: String = "gaia") async throws -> Dump {
+    package func dump(database: String = "gaia") async throws -> Dump {
         let file = try layout.newDumpFile()
         _ = try await layout.client("pg_dump", ["--format", "custom", "--file", file, "--dbname", database]).run()
         return Dump(database: database, file: file)
     }
 
     /// Replaces the database of a dump with a new one that `pg_restore` has filled. Closes the connections to the old one.
-    public func restore(_ dump: Dump) async throws {
+    package func restore(_ dump: Dump) async throws {
         // It has another name until it is complete, so that no client sees a part of it.
         let draft = "restored_\(randomPassword())"
         _ = try await createDatabase(draft)
@@ -144,19 +144,19 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     // MARK: Stopping and starting
 
     /// Ends all sessions and shuts down. When this returns, all its processes have ended and its port is free.
-    public func stop() async throws { try await stop(by: [(SIGINT, .seconds(40)), (SIGQUIT, .seconds(10))]) }
+    package func stop() async throws { try await stop(by: [(SIGINT, .seconds(40)), (SIGQUIT, .seconds(10))]) }
 
     /// Stops without a checkpoint (SIGQUIT), so the next start recovers from the write-ahead log.
-    public func stopImmediately() async throws { try await stop(by: [(SIGQUIT, .seconds(20))]) }
+    package func stopImmediately() async throws { try await stop(by: [(SIGQUIT, .seconds(20))]) }
 
     /// Stops and starts on the same port and data.
-    public func restart() async throws {
+    package func restart() async throws {
         try await stop()
         try await startAgain()
     }
 
     /// Kills all processes of the server (SIGKILL) and waits until the postmaster has ended.
-    public func kill() throws {
+    package func kill() throws {
         // The postmaster must be killed first. Otherwise it would treat the loss of a child as a crash and start to recover.
         let children = self.children
         try processes.signal(DatabaseLayout.server, SIGKILL)
@@ -165,18 +165,18 @@ public final class PrivateDatabase: Sendable, PrivateServer {
     }
 
     /// Starts again on the same port and data, after ``kill()``, ``stop()`` or ``stopImmediately()``.
-    public func startAgain() async throws { try await startIfStopped() }
+    package func startAgain() async throws { try await startIfStopped() }
 
     /// Pauses all its processes (SIGSTOP). Connections stay open, but nothing answers. Returns when all processes have
     /// stopped.
-    public func pause() async throws {
+    package func pause() async throws {
         // The postmaster must be paused first, so that it starts no child after they were listed.
         try await processes.pause(DatabaseLayout.server)
         for child in children { try await child.pause() }
     }
 
     /// Resumes a paused server.
-    public func resume() throws {
+    package func resume() throws {
         for child in children { try child.signal(SIGCONT) }
         try processes.signal(DatabaseLayout.server, SIGCONT)
     }

@@ -11,12 +11,12 @@ import Glibc
 ///     try await standby.promote()
 /// }
 /// ```
-public struct PrivateStandby: Sendable {
+package struct PrivateStandby: Sendable {
     /// Whether a commit of the primary waits until the standby has it.
-    public enum Replication: Sendable { case asynchronous, synchronous }
+    package enum Replication: Sendable { case asynchronous, synchronous }
 
     /// The standby at its own address, where it is read-only. It runs until ``promote()``.
-    public let server: PrivateDatabase
+    package let server: PrivateDatabase
     private let primary: PrivateDatabase
 
     /// Its name in `pg_stat_replication`.
@@ -40,14 +40,14 @@ public struct PrivateStandby: Sendable {
     }
 
     /// Waits until the standby has replayed everything that the primary has committed so far.
-    public func catchUp() async throws {
+    package func catchUp() async throws {
         let position = try await primary.psql("select pg_current_wal_flush_lsn()").filter { !$0.isWhitespace }
         try await wait(on: server, until: "pg_last_wal_replay_lsn() >= '\(position)'")
     }
 
     /// Catches up, and then disconnects from the primary. Later commits are lost at the promotion. With
     /// ``Replication/synchronous``, they do not return.
-    public func stopReplication() async throws {
+    package func stopReplication() async throws {
         try await catchUp()
         try await server.set("primary_conninfo", to: "")
         try await wait(on: server, until: "not exists (select from pg_stat_wal_receiver)")
@@ -57,7 +57,7 @@ public struct PrivateStandby: Sendable {
     /// data on a new timeline.
     ///
     /// If the primary still runs, it is stopped in order, as in a planned switch. For a crash, kill it first.
-    public func promote() async throws {
+    package func promote() async throws {
         try await primary.stop()
         let isPromoted = try await server.psql("select pg_promote(wait_seconds => 50)")
         guard isPromoted == "t\n" else {
@@ -92,7 +92,7 @@ extension PrivateDatabase {
     /// Runs `body` with a standby that has caught up, and removes the standby afterwards. A server can have one at a time.
     ///
     /// The standby's directory is this server's with the suffix `-standby`.
-    public func withStandby<Value>(
+    package func withStandby<Value>(
         _ replication: PrivateStandby.Replication, _ body: (PrivateStandby) async throws -> Value
     ) async throws -> Value {
         // Not a subdirectory, because stopping a server ends all server processes under its directory.

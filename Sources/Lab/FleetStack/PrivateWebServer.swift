@@ -2,15 +2,15 @@ import Foundation
 
 /// nginx on the loopback address, which serves one directory of files. Downloads are tested and measured with it. For any other
 /// path and method it answers 200 with "hello" and a line feed. It ends with the process that started it.
-public final class PrivateWebServer: Sendable {
-    public let port: UInt16
+package final class PrivateWebServer: Sendable {
+    package let port: UInt16
     private let directory: String
     private let process: ChildProcess
 
     /// Runs `body` with a server, then stops it and removes its files.
     ///
     /// - Throws: ``StackError`` if it does not start.
-    public static func with<Value>(_ body: (PrivateWebServer) async throws -> Value) async throws -> Value {
+    package static func with<Value>(_ body: (PrivateWebServer) async throws -> Value) async throws -> Value {
         let server = try await PrivateWebServer()
         let result: Result<Value, any Error>
         do { result = .success(try await body(server)) } catch { result = .failure(error) }
@@ -54,7 +54,7 @@ public final class PrivateWebServer: Sendable {
     }
 
     /// The URL of a file with this number of bytes. The file is created if it does not exist.
-    public func url(_ bytes: Int) throws -> String {
+    package func url(_ bytes: Int) throws -> String {
         let path = "\(directory)/\(bytes)"
         if !FileManager.default.fileExists(atPath: path) {
             var content = Data(count: bytes)
@@ -68,26 +68,26 @@ public final class PrivateWebServer: Sendable {
     ///
     /// - Parameter name: the file name, which must end with `.html`.
     /// - Returns: its URL.
-    public func page(_ name: String, _ text: String) throws -> String {
+    package func page(_ name: String, _ text: String) throws -> String {
         try text.write(toFile: "\(directory)/\(name)", atomically: true, encoding: .utf8)
         return "http://127.0.0.1:\(port)/\(name)"
     }
 
     /// The content of the file of ``url(_:)``.
-    public func content(_ bytes: Int) throws -> Data {
+    package func content(_ bytes: Int) throws -> Data {
         try Data(contentsOf: URL(fileURLWithPath: "\(directory)/\(bytes)"))
     }
 }
 
 /// dnsmasq on the loopback address, without an upstream server. Name lookups are tested and measured with it. It ends with the
 /// process that started it.
-public final class PrivateNameServer: Sendable {
-    public let port: UInt16
+package final class PrivateNameServer: Sendable {
+    package let port: UInt16
     private let process: ChildProcess
 
     /// - Parameter options: more options for dnsmasq, such as its names.
     /// - Throws: ``StackError`` if it does not start.
-    public init(_ options: [String]) async throws {
+    package init(_ options: [String]) async throws {
         let own = [
             "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--listen-address=127.0.0.1",
             "--bind-interfaces", "--log-facility=-", "--cache-size=0",
@@ -97,7 +97,7 @@ public final class PrivateNameServer: Sendable {
         }
     }
 
-    public func stop() async throws { _ = try await process.stop() }
+    package func stop() async throws { _ = try await process.stop() }
 }
 
 /// The command of a server for one port.

@@ -2,33 +2,33 @@ import FoundationEssentials
 import Glibc
 
 /// A private broker (one node or a cluster) and a private database in one directory.
-public final class Stack: Sendable {
-    public struct Options: Sendable {
+package final class Stack: Sendable {
+    package struct Options: Sendable {
         /// The directory for all files; see ``Stack/defaultDirectory()``.
-        public var directory: String
+        package var directory: String
         /// Whether the servers keep running when this process ends, until ``Stack/down(directory:remove:)``.
-        public var detached: Bool
+        package var detached: Bool
         /// The number of broker nodes; nil for the existing ones, or one. Several nodes are a cluster, without the management
         /// plugin and TLS.
-        public var nodes: Int?
+        package var nodes: Int?
         /// Whether a single node runs the management and Prometheus plugins.
-        public var management: Bool
+        package var management: Bool
         /// Whether a single node listens with TLS too.
-        public var tls: Bool
+        package var tls: Bool
         /// Settings for rabbitmq.conf.
-        public var brokerSettings: [String: String]
+        package var brokerSettings: [String: String]
         /// Settings for postgresql.conf.
-        public var databaseSettings: [String: String]
+        package var databaseSettings: [String: String]
         /// See ``PrivateDatabase/Options/logDirectory``.
-        public var databaseLogDirectory: String?
+        package var databaseLogDirectory: String?
         /// Where packages are installed.
-        public var prefix: String
+        package var prefix: String
         /// Where PostgreSQL is installed, if not with the others.
-        public var databasePrefix: String?
+        package var databasePrefix: String?
         /// How long the start of each server may take.
-        public var startLimit: Duration
+        package var startLimit: Duration
 
-        public init(
+        package init(
             directory: String = Stack.defaultDirectory(),
             detached: Bool = false,
             nodes: Int? = nil,
@@ -52,16 +52,16 @@ public final class Stack: Sendable {
     }
 
     /// The URLs of a stack. As JSON, their names are stable for scripts.
-    public struct Addresses: Sendable, Hashable, Codable {
-        public let directory: String
+    package struct Addresses: Sendable, Hashable, Codable {
+        package let directory: String
         /// The URL with all nodes.
-        public let amqpURL: String
+        package let amqpURL: String
         /// The URL of each node of a cluster.
-        public let nodeAMQPURLs: [String]?
-        public let managementURL: String?
+        package let nodeAMQPURLs: [String]?
+        package let managementURL: String?
         /// The URL that Prometheus scrapes; nil for a cluster.
-        public let brokerMetricsURL: String?
-        public let databaseURL: String
+        package let brokerMetricsURL: String?
+        package let databaseURL: String
 
         private enum CodingKeys: String, CodingKey {
             case directory
@@ -74,30 +74,30 @@ public final class Stack: Sendable {
     }
 
     /// Which servers of a stack run.
-    public struct Status: Sendable, Hashable {
+    package struct Status: Sendable, Hashable {
         /// A node of the broker.
-        public struct Node: Sendable, Hashable {
-            public let name: String
+        package struct Node: Sendable, Hashable {
+            package let name: String
             /// nil if it does not run.
-            public let processID: Int32?
+            package let processID: Int32?
         }
 
-        public let directory: String
+        package let directory: String
         /// The broker's nodes; empty if there is no broker.
-        public let nodes: [Node]
+        package let nodes: [Node]
         /// The process id of the database; nil if it does not run.
-        public let databaseProcessID: Int32?
+        package let databaseProcessID: Int32?
 
         /// The process id of the first running broker node; nil if none runs.
-        public var brokerProcessID: Int32? { nodes.lazy.compactMap(\.processID).first }
+        package var brokerProcessID: Int32? { nodes.lazy.compactMap(\.processID).first }
 
-        public var isRunning: Bool {
+        package var isRunning: Bool {
             !nodes.isEmpty && nodes.allSatisfy { $0.processID != nil } && databaseProcessID != nil
         }
     }
 
-    public let directory: String
-    public let database: PrivateDatabase
+    package let directory: String
+    package let database: PrivateDatabase
     private let nodes: StackBroker
 
     private init(directory: String, nodes: StackBroker, database: PrivateDatabase) {
@@ -107,13 +107,13 @@ public final class Stack: Sendable {
     }
 
     /// The broker, or the first node of a cluster.
-    public var broker: PrivateBroker { nodes.first }
+    package var broker: PrivateBroker { nodes.first }
 
     /// The broker if it is a cluster.
-    public var cluster: PrivateCluster? { if case .cluster(let cluster) = nodes { cluster } else { nil } }
+    package var cluster: PrivateCluster? { if case .cluster(let cluster) = nodes { cluster } else { nil } }
 
     /// The default directory. The servers' users must be able to reach it, so for root it is not in the home directory.
-    public static func defaultDirectory() -> String {
+    package static func defaultDirectory() -> String {
         if geteuid() == 0 { return "/var/tmp/gaia-root" }
         let environment = ProcessInfo.processInfo.environment
         if let state = environment["XDG_STATE_HOME"], state.hasPrefix("/") { return "\(state)/gaia/stack" }
@@ -124,7 +124,7 @@ public final class Stack: Sendable {
     /// Starts the broker and the database at the same time, unless they run. Both are ready when this returns.
     ///
     /// - Throws: ``StackError``. If one server cannot start, the other is stopped if this call started it.
-    public static func up(_ options: Options = Options()) async throws -> Stack {
+    package static func up(_ options: Options = Options()) async throws -> Stack {
         // Check both packages first, so that a missing one is reported at once.
         _ = try BrokerPackage.locate(prefix: options.prefix)
         _ = try DatabasePackage.locate(prefix: options.databasePrefix ?? options.prefix)
@@ -161,10 +161,10 @@ public final class Stack: Sendable {
     }
 
     /// Starts a stack with default options in this directory.
-    public static func up(directory: String) async throws -> Stack { try await up(Options(directory: directory)) }
+    package static func up(directory: String) async throws -> Stack { try await up(Options(directory: directory)) }
 
     /// Attaches to a stack whose servers run.
-    public static func attach(directory: String) throws -> Stack {
+    package static func attach(directory: String) throws -> Stack {
         let root = try StateDirectory(directory)
         return Stack(
             directory: root.path,
@@ -174,7 +174,7 @@ public final class Stack: Sendable {
     }
 
     /// Which servers run in a directory.
-    public static func status(directory: String) throws -> Status {
+    package static func status(directory: String) throws -> Status {
         let root = try StateDirectory(directory)
         let database = try ServerProcesses(try StateDirectory(root.file("database")))[DatabaseLayout.server]
         return Status(
@@ -186,7 +186,7 @@ public final class Stack: Sendable {
 
     /// Stops the servers of a directory, checks that no process is left, and removes the directory if `remove` is set. It is not
     /// an error if there is no stack.
-    public static func down(directory: String, remove: Bool = false) async throws {
+    package static func down(directory: String, remove: Bool = false) async throws {
         let root = try StateDirectory(directory)
         guard access(root.path, F_OK) == 0 else { return }
         let broker = try StackBroker.load(in: root.file("broker"))
@@ -213,9 +213,9 @@ public final class Stack: Sendable {
     }
 
     /// Stops broker and database; see ``down(directory:remove:)``.
-    public func down(remove: Bool = false) async throws { try await Self.down(directory: directory, remove: remove) }
+    package func down(remove: Bool = false) async throws { try await Self.down(directory: directory, remove: remove) }
 
-    public var addresses: Addresses {
+    package var addresses: Addresses {
         Addresses(
             directory: directory,
             amqpURL: nodes.amqpURL,
@@ -227,7 +227,7 @@ public final class Stack: Sendable {
     }
 
     /// The environment variables with which the commands of `gaia` find this stack.
-    public var environment: [String: String] {
+    package var environment: [String: String] {
         var variables = ["GAIA_AMQP_URL": nodes.amqpURL, "GAIA_DATABASE_URL": database.url]
         variables["GAIA_MANAGEMENT_URL"] = broker.managementURL
         return variables

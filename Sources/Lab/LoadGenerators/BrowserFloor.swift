@@ -4,33 +4,33 @@ import ProcessRunner
 
 /// The reference for the browser pool: a minimal Python script that starts the browser with the same options and uses the same
 /// protocol over the same kind of socket.
-public enum BrowserFloor {
+package enum BrowserFloor {
     /// The measured times, in seconds.
-    public struct Figures: Sendable {
-        public var coldTabs = 0.0
-        public var coldPages = 0.0
+    package struct Figures: Sendable {
+        package var coldTabs = 0.0
+        package var coldPages = 0.0
         /// One new tab with its own browser context, in a running browser.
-        public var tabMedian = 0.0
-        public var tabMax = 0.0
+        package var tabMedian = 0.0
+        package var tabMax = 0.0
         /// All visits, each in a new tab that is closed afterwards.
-        public var visits = 0.0
+        package var visits = 0.0
         /// All visits, in tabs that were opened before.
-        public var warmVisits = 0.0
+        package var warmVisits = 0.0
         /// All screenshots, each in a new tab that is closed afterwards.
-        public var screenshots = 0.0
+        package var screenshots = 0.0
 
-        public init() {}
+        package init() {}
     }
 
     /// The page to visit, and how often.
-    public struct Visits: Sendable {
-        public var url: String
-        public var count: Int
-        public var screenshots: Int
+    package struct Visits: Sendable {
+        package var url: String
+        package var count: Int
+        package var screenshots: Int
         /// The number of visits at once.
-        public var slots: Int
+        package var slots: Int
 
-        public init(url: String, count: Int, screenshots: Int, slots: Int) {
+        package init(url: String, count: Int, screenshots: Int, slots: Int) {
             self.url = url
             self.count = count
             self.screenshots = screenshots
@@ -215,7 +215,7 @@ public enum BrowserFloor {
 }
 
 /// Why the measurement failed.
-public struct LoadFailure: Error, Sendable, CustomStringConvertible {
-    public let description: String
+package struct LoadFailure: Error, Sendable, CustomStringConvertible {
+    package let description: String
     init(_ description: String) { self.description = description }
 }

@@ -6,38 +6,38 @@ import Glibc
 ///
 /// Measures the browser pool: how fast tabs open and are leased, the memory of idle tabs, and what is left after many leases. The
 /// reference is a minimal script without a pool (``BrowserFloor``).
-public enum BrowserLoad {
+package enum BrowserLoad {
     /// The results. Times are in seconds.
-    public struct Figures: Sendable {
+    package struct Figures: Sendable {
         /// From the start of the browser to the first lease.
-        public var coldLease = 0.0
+        package var coldLease = 0.0
         /// From the start of the browser until all tabs are ready, each with its own browser context.
-        public var coldTabs = 0.0
-        public var tabs = 0
+        package var coldTabs = 0.0
+        package var tabs = 0
         /// From the start of the browser until all pages of one job are open, in one browser context.
-        public var coldPages = 0.0
-        public var leaseMedian = 0.0
-        public var leaseP99 = 0.0
-        public var leaseMax = 0.0
+        package var coldPages = 0.0
+        package var leaseMedian = 0.0
+        package var leaseP99 = 0.0
+        package var leaseMax = 0.0
         /// Leases per second.
-        public var leasesPerSecond = 0.0
+        package var leasesPerSecond = 0.0
         /// How much memory one more idle tab takes.
-        public var bytesPerIdleTab = 0
-        public var before = Footprint()
-        public var after = Footprint()
-        public var floor = BrowserFloor.Figures()
+        package var bytesPerIdleTab = 0
+        package var before = Footprint()
+        package var after = Footprint()
+        package var floor = BrowserFloor.Figures()
 
-        public init() {}
+        package init() {}
     }
 
     /// The resources of a pool.
-    public struct Footprint: Sendable, Hashable {
-        public var processes = 0
+    package struct Footprint: Sendable, Hashable {
+        package var processes = 0
         /// The open descriptors of this process.
-        public var descriptors = 0
+        package var descriptors = 0
         /// The files and directories of the browser profiles.
-        public var files = 0
-        public var memoryBytes = 0
+        package var files = 0
+        package var memoryBytes = 0
     }
 
     /// - Parameters:
@@ -47,7 +47,7 @@ public enum BrowserLoad {
     ///   - warm: the number of tabs that the pool keeps ready during the leases.
     ///   - idle: the number of idle tabs for the memory measurement.
     ///   - visits: the visits of the minimal script. The pool's visits are measured as jobs.
-    public static func measure(
+    package static func measure(
         _ settings: BrowserPoolSettings, tabs: Int = 100, leases: Int = 1_000, warm: Int = 10, idle: Int = 40,
         visits: BrowserFloor.Visits
     ) async throws -> Figures {

@@ -21,25 +21,25 @@ import NIOCore
 /// An effect is applied once per key, as payment providers do with an `Idempotency-Key`. `raw` counts the requests that reached
 /// the effect, `effects` counts the keys, and `repeats` is the difference. If the fleet works, `effects` equals the number of
 /// jobs.
-public struct DemoTarget: Sendable {
+package struct DemoTarget: Sendable {
     /// The latency and the failures. The shares exclude each other, so their sum must be at most 1.
-    public struct Behaviour: Sendable {
+    package struct Behaviour: Sendable {
         /// How long a response takes, evenly distributed. A response with 429 comes at once.
-        public var latencyMilliseconds: ClosedRange<Int> = 20...120
+        package var latencyMilliseconds: ClosedRange<Int> = 20...120
         /// The share of requests answered with 500 without an effect.
-        public var failures = 0.05
+        package var failures = 0.05
         /// The share of requests answered with 429 and `Retry-After`.
-        public var throttled = 0.02
+        package var throttled = 0.02
         /// The share of requests answered with 500 after the effect was applied.
-        public var failuresAfterEffect = 0.01
-        public var retryAfterSeconds = 1
+        package var failuresAfterEffect = 0.01
+        package var retryAfterSeconds = 1
         /// The maximum number of keys. Requests with further keys are answered with 507.
-        public var maxKeys = 1_000_000
+        package var maxKeys = 1_000_000
 
-        public init() {}
+        package init() {}
 
         /// Always answers with 200, and at once.
-        public static var perfect: Behaviour {
+        package static var perfect: Behaviour {
             var behaviour = Behaviour()
             behaviour.latencyMilliseconds = 0...0
             (behaviour.failures, behaviour.throttled, behaviour.failuresAfterEffect) = (0, 0, 0)
@@ -47,10 +47,10 @@ public struct DemoTarget: Sendable {
         }
     }
 
-    public static let maxKeyBytes = 255
-    public static let maxBodyBytes = 1 << 20
+    package static let maxKeyBytes = 255
+    package static let maxBodyBytes = 1 << 20
     /// The number of connections that can wait to be accepted, since a fleet connects in bursts.
-    public static let backlog = 2048
+    package static let backlog = 2048
 
     private let host: String
     private let port: Int
@@ -60,7 +60,7 @@ public struct DemoTarget: Sendable {
     ///   - port: 0 for any free port, which `run` reports.
     ///   - seed: the same seed gives the same outcome to the n-th request with a key, in any order of requests.
     /// - Precondition: the shares are not negative and their sum is at most 1, and the latency is not negative.
-    public init(host: String = "127.0.0.1", port: Int = 0, seed: UInt64, behaviour: Behaviour = Behaviour()) {
+    package init(host: String = "127.0.0.1", port: Int = 0, seed: UInt64, behaviour: Behaviour = Behaviour()) {
         let shares = [behaviour.failures, behaviour.throttled, behaviour.failuresAfterEffect]
         precondition(shares.allSatisfy { $0 >= 0 } && shares.reduce(0, +) <= 1, "the sum of the shares is at most 1")
         precondition(
@@ -72,13 +72,13 @@ public struct DemoTarget: Sendable {
     }
 
     /// The counts so far.
-    public var counts: DemoCounts { ledger.counts(withKeys: false) }
+    package var counts: DemoCounts { ledger.counts(withKeys: false) }
 
     /// Runs until the service group shuts down gracefully, which lets current requests finish, or until its task is cancelled,
     /// which does not.
     ///
     /// - Parameter onReady: called with the port when the server listens.
-    public func run(onReady: @escaping @Sendable (Int) -> Void) async throws {
+    package func run(onReady: @escaping @Sendable (Int) -> Void) async throws {
         // Log lines of this server would hide the demo's own output.
         var logger = Logger(label: "gaia.demo-target")
         logger.logLevel = .critical

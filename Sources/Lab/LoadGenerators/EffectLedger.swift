@@ -2,19 +2,19 @@ import FleetModel
 import Synchronization
 
 /// The counts of a target since its start.
-public struct DemoCounts: Codable, Sendable, Equatable {
+package struct DemoCounts: Codable, Sendable, Equatable {
     /// Requests with a key, except those answered with 507.
-    public var requests: Int
+    package var requests: Int
     /// Keys whose effect was applied.
-    public var effects: Int
+    package var effects: Int
     /// Requests that reached the effect.
-    public var raw: Int
+    package var raw: Int
     /// `raw - effects`: requests whose effect was already applied.
-    public var repeats: Int
-    public var failures500: Int
-    public var throttled429: Int
+    package var repeats: Int
+    package var failures500: Int
+    package var throttled429: Int
     /// How many requests of each key reached the effect. Only with `?keys=1`.
-    public var keys: [String: Int]?
+    package var keys: [String: Int]?
 
     private enum CodingKeys: String, CodingKey {
         case requests
@@ -26,7 +26,7 @@ public struct DemoCounts: Codable, Sendable, Equatable {
         case throttled429 = "throttled_429"
     }
 
-    public init(
+    package init(
         requests: Int = 0, effects: Int = 0, raw: Int = 0, repeats: Int = 0, failures500: Int = 0,
         throttled429: Int = 0, keys: [String: Int]? = nil
     ) {

@@ -14,7 +14,7 @@ import RootedFiles
 /// ```
 ///
 /// The peak is that of the whole process. To measure only the subsystem, run `large` in a new process.
-public enum FileLoad {
+package enum FileLoad {
     /// A file subsystem with one root directory.
     struct Bench: Sendable {
         let subsystem: FileSubsystem
@@ -71,13 +71,13 @@ public enum FileLoad {
 }
 
 /// The resident memory of this process.
-public enum ResidentMemory {
+package enum ResidentMemory {
     /// The peak since the start, or since ``resetPeak()``, in bytes.
-    public static func peakBytes() throws -> Int { try read("VmHWM") }
-    public static func bytes() throws -> Int { try read("VmRSS") }
+    package static func peakBytes() throws -> Int { try read("VmHWM") }
+    package static func bytes() throws -> Int { try read("VmRSS") }
 
     /// Resets the peak to the current value.
-    public static func resetPeak() throws {
+    package static func resetPeak() throws {
         try Data("5".utf8).write(to: URL(filePath: "/proc/self/clear_refs"))
     }
 

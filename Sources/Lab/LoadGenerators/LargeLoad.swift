@@ -4,26 +4,26 @@ import Foundation
 
 extension FileLoad {
     /// The results for a large file.
-    public struct LargeFigures: Encodable, Sendable {
-        public struct Row: Encodable, Sendable {
-            public let operation: String
-            public let seconds: Double
+    package struct LargeFigures: Encodable, Sendable {
+        package struct Row: Encodable, Sendable {
+            package let operation: String
+            package let seconds: Double
             /// The same in plain C; nil if it cannot be compared.
-            public let floorSeconds: Double?
-            public let megabytesPerSecond: Double
+            package let floorSeconds: Double?
+            package let megabytesPerSecond: Double
         }
 
-        public let bytes: Int
-        public let rows: [Row]
+        package let bytes: Int
+        package let rows: [Row]
         /// Resident memory before the first operation, and its peak.
-        public let residentBytesBefore: Int
-        public let residentBytesPeak: Int
+        package let residentBytesBefore: Int
+        package let residentBytesPeak: Int
     }
 
     /// Copies, hashes and parses files of this size. Each is read completely.
     ///
     /// - Parameter parent: the directory for the files. It needs three times `bytes`.
-    public static func large(
+    package static func large(
         bytes: Int = 1 << 30, in parent: String, settings: FileSettings = FileSettings()
     ) async throws -> LargeFigures {
         try await withDirectory(in: parent) { directory in
@@ -71,7 +71,7 @@ extension FileLoad {
 
 extension FileLoad.LargeFigures {
     /// The results as a table.
-    public var text: String {
+    package var text: String {
         func padded(_ text: String, _ width: Int) -> String {
             String(repeating: " ", count: max(0, width - text.count)) + text
         }

@@ -5,25 +5,25 @@ import Glibc
 
 extension FileLoad {
     /// The results for many small operations at once.
-    public struct MixedFigures: Encodable, Sendable {
-        public let operations: Int
-        public let threads: Int
+    package struct MixedFigures: Encodable, Sendable {
+        package let operations: Int
+        package let threads: Int
         /// From the first operation's start to the last one's end, for each round.
-        public let milliseconds: [Double]
+        package let milliseconds: [Double]
         /// The same operations with as many threads in plain C. The rounds alternate.
-        public let floorMilliseconds: [Double]
+        package let floorMilliseconds: [Double]
         /// Percentiles over the operations of all rounds, measured from the start of the round.
-        public let latencyMilliseconds: [String: Double]
-        public let kinds: [String: Int]
+        package let latencyMilliseconds: [String: Double]
+        package let kinds: [String: Int]
 
-        public var median: Double { Self.median(milliseconds) }
-        public var floorMedian: Double { Self.median(floorMilliseconds) }
+        package var median: Double { Self.median(milliseconds) }
+        package var floorMedian: Double { Self.median(floorMilliseconds) }
 
         private static func median(_ values: [Double]) -> Double { values.sorted()[values.count / 2] }
     }
 
     /// Runs operations of all kinds at once, in several rounds. Each round has its own directory.
-    public static func mixed(
+    package static func mixed(
         operations count: Int = 500, rounds: Int = 7, in parent: String, settings: FileSettings = FileSettings()
     ) async throws -> MixedFigures {
         try await withDirectory(in: parent) { directory in
@@ -53,7 +53,7 @@ extension FileLoad {
 
 extension FileLoad.MixedFigures {
     /// The results as text.
-    public var text: String {
+    package var text: String {
         let mix = kinds.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { "\($0.key) \($0.value)" }
         return String(
             format: """

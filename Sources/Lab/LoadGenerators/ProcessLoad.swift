@@ -8,14 +8,14 @@ import RootedFiles
 ///
 /// Measures how long many programs at once take, with limits and captured output, compared with a posix_spawn loop in C. Handlers
 /// run as in a worker, but without a queue.
-public enum ProcessLoad {
+package enum ProcessLoad {
     /// The results in milliseconds. The rounds of the handlers and of the loop in C alternate.
-    public struct Figures: Encodable, Sendable {
-        public struct Row: Encodable, Sendable {
-            public let median: Double
-            public let best: Double
+    package struct Figures: Encodable, Sendable {
+        package struct Row: Encodable, Sendable {
+            package let median: Double
+            package let best: Double
             /// All rounds, in order.
-            public let rounds: [Double]
+            package let rounds: [Double]
 
             init(_ rounds: [Double]) {
                 self.rounds = rounds
@@ -25,18 +25,18 @@ public enum ProcessLoad {
             }
         }
 
-        public let processes: Int
-        public let rounds: Int
+        package let processes: Int
+        package let rounds: Int
         /// posix_spawn and waitpid in C, without limits and captured output.
-        public let floor: Row
+        package let floor: Row
         /// `process.run.v1`.
-        public let jobs: Row
+        package let jobs: Row
     }
 
     /// Runs many programs at once, several times.
     ///
     /// - Parameter program: a program that needs no arguments and ends with status 0.
-    public static func concurrent(
+    package static func concurrent(
         processes: Int = 200, rounds: Int = 5, program: String = "/bin/true"
     ) async throws -> Figures {
         precondition(processes > 0 && rounds > 0, "there must be at least one process and one round")

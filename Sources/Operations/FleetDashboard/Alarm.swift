@@ -3,9 +3,9 @@ import FleetModel
 import FleetStore
 
 /// A problem in one sentence, and how to fix it.
-public struct Alarm: Sendable, Equatable {
+package struct Alarm: Sendable, Equatable {
     /// In descending order of severity.
-    public enum Level: String, Sendable, CaseIterable {
+    package enum Level: String, Sendable, CaseIterable {
         /// Jobs are stuck, or the displayed data is out of date.
         case bad
         /// The fleet works, but somebody should look at this.
@@ -14,9 +14,9 @@ public struct Alarm: Sendable, Equatable {
         case note
     }
 
-    public var level: Level
-    public var text: String
-    public var remedy: String
+    package var level: Level
+    package var text: String
+    package var remedy: String
 
     init(_ level: Level, _ text: String, _ remedy: String) {
         (self.level, self.text, self.remedy) = (level, text, remedy)

@@ -3,7 +3,7 @@ import FleetModel
 import FleetStore
 
 /// The content of a frame, independent of the size of the terminal.
-public struct FleetFrame: Sendable {
+package struct FleetFrame: Sendable {
     struct SubsystemRow: Sendable {
         let name: String
         /// Ready messages in both of its queues; nil if the broker has neither.
@@ -40,7 +40,7 @@ public struct FleetFrame: Sendable {
     /// Workers with an expired lease come first, stopped workers last. Pull workers follow the others, because there can be hundreds.
     let workers: [WorkerRow]
     let overview: FleetOverview?
-    public let alarms: [Alarm]
+    package let alarms: [Alarm]
     let curve: [Double]
     let ledgerAge: Double?
     let brokerAge: Double?
@@ -50,7 +50,7 @@ public struct FleetFrame: Sendable {
     /// - Parameters:
     ///   - now: the current time in seconds, on the clock of the snapshot.
     ///   - interval: seconds between refreshes.
-    public init(_ snapshot: FleetSnapshot, _ history: History, now: Double, interval: Double) {
+    package init(_ snapshot: FleetSnapshot, _ history: History, now: Double, interval: Double) {
         let ledger = snapshot.ledger.content
         let workers = ledger?.workers ?? []
         let present = workers.filter { $0.state != "gone" }

@@ -2,16 +2,16 @@ import FleetBroker
 import FleetStore
 
 /// A snapshot of the ledger.
-public struct LedgerSnapshot: Sendable {
-    public var overview: FleetOverview
-    public var workers: [WorkerRecord]
-    public var pauses: [PauseRecord]
+package struct LedgerSnapshot: Sendable {
+    package var overview: FleetOverview
+    package var workers: [WorkerRecord]
+    package var pauses: [PauseRecord]
     /// All subsystems that ever had a worker.
-    public var subsystems: Set<String>
+    package var subsystems: Set<String>
     /// The pull workers with their jobs, if they were read.
     var sessions: [SessionRecord] = []
 
-    public init(
+    package init(
         overview: FleetOverview, workers: [WorkerRecord], pauses: [PauseRecord] = [], subsystems: Set<String> = []
     ) {
         (self.overview, self.workers, self.pauses, self.subsystems) = (overview, workers, pauses, subsystems)
@@ -19,56 +19,56 @@ public struct LedgerSnapshot: Sendable {
 }
 
 /// A snapshot of the broker.
-public struct BrokerSnapshot: Sendable {
-    public struct Queue: Sendable {
-        public var name: String
+package struct BrokerSnapshot: Sendable {
+    package struct Queue: Sendable {
+        package var name: String
         /// The number of ready messages; nil if the queue does not exist.
-        public var ready: Int?
-        public var consumers: Int?
+        package var ready: Int?
+        package var consumers: Int?
         /// The number of unacknowledged deliveries; nil without the management plugin.
-        public var unacknowledged: Int?
+        package var unacknowledged: Int?
 
         /// The subsystem whose jobs it contains; nil for the other queues of the fleet.
         var subsystem: String? {
             name.hasPrefix(FleetBroker.jobsQueue("")) ? FleetBroker.subsystem(ofQueue: name) : nil
         }
 
-        public init(name: String, ready: Int?, consumers: Int?, unacknowledged: Int? = nil) {
+        package init(name: String, ready: Int?, consumers: Int?, unacknowledged: Int? = nil) {
             (self.name, self.ready, self.consumers) = (name, ready, consumers)
             self.unacknowledged = unacknowledged
         }
     }
 
-    public var queues: [Queue]
+    package var queues: [Queue]
     /// Alarms such as `rabbit@host is short of memory`, or `The broker is low on memory` without the management plugin.
-    public var alarms: [String]
+    package var alarms: [String]
     /// Why the configured management plugin did not answer; nil if it did, or if none is configured.
-    public var managementFault: String?
+    package var managementFault: String?
 
-    public init(queues: [Queue], alarms: [String] = [], managementFault: String? = nil) {
+    package init(queues: [Queue], alarms: [String] = [], managementFault: String? = nil) {
         (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)
     }
 
     /// - Parameter alarm: the result of ``AMQPSession/alarm()``.
-    public init(queues: [Queue], alarm: String?) {
+    package init(queues: [Queue], alarm: String?) {
         self.init(queues: queues, alarms: alarm.map { ["The broker is \($0)"] } ?? [])
     }
 }
 
 /// The last answer of a server. Times are seconds on a monotonic clock.
-public struct LastAnswer<Content: Sendable>: Sendable {
-    public var content: Content?
-    public var seenAt: Double?
+package struct LastAnswer<Content: Sendable>: Sendable {
+    package var content: Content?
+    package var seenAt: Double?
     /// Why the last poll failed; nil if it succeeded.
-    public var fault: String?
+    package var fault: String?
 
-    public init() {}
+    package init() {}
 
-    public mutating func saw(_ content: Content, at now: Double) {
+    package mutating func saw(_ content: Content, at now: Double) {
         (self.content, seenAt, fault) = (content, now, nil)
     }
 
-    public mutating func failed(_ fault: String) { self.fault = fault }
+    package mutating func failed(_ fault: String) { self.fault = fault }
 
     mutating func note(_ answer: Result<Content, WatchFault>, at now: Double) {
         switch answer {
@@ -78,17 +78,17 @@ public struct LastAnswer<Content: Sendable>: Sendable {
     }
 
     /// Seconds since the last answer; nil if there was none.
-    public func age(at now: Double) -> Double? { seenAt.map { max(0, now - $0) } }
+    package func age(at now: Double) -> Double? { seenAt.map { max(0, now - $0) } }
 }
 
 /// Everything that the watches know about the fleet.
-public struct FleetSnapshot: Sendable {
-    public var ledger = LastAnswer<LedgerSnapshot>()
-    public var broker = LastAnswer<BrokerSnapshot>()
+package struct FleetSnapshot: Sendable {
+    package var ledger = LastAnswer<LedgerSnapshot>()
+    package var broker = LastAnswer<BrokerSnapshot>()
     /// Subsystems that are shown even if no worker serves them.
-    public var known: [String]
+    package var known: [String]
     /// When the watches started.
-    public var startedAt: Double
+    package var startedAt: Double
 
-    public init(known: [String], startedAt: Double) { (self.known, self.startedAt) = (known, startedAt) }
+    package init(known: [String], startedAt: Double) { (self.known, self.startedAt) = (known, startedAt) }
 }

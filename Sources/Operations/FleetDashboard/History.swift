@@ -1,17 +1,17 @@
 import FleetStore
 
 /// The recent rates and latencies of a subsystem.
-public struct SubsystemRates: Sendable, Equatable {
+package struct SubsystemRates: Sendable, Equatable {
     /// Finished jobs per second; nil if no worker has reported.
-    public var ended: Double?
-    public var failed: Double?
-    public var retried: Double?
-    public var queued = LatencyCounts()
-    public var run = LatencyCounts()
+    package var ended: Double?
+    package var failed: Double?
+    package var retried: Double?
+    package var queued = LatencyCounts()
+    package var run = LatencyCounts()
     /// The number of live workers that have not reported rates.
-    public var silent = 0
+    package var silent = 0
 
-    public init() {}
+    package init() {}
 
     mutating func add(_ counters: SubsystemCounters, over seconds: Double) {
         ended = (ended ?? 0) + Double(counters.ended) / seconds
@@ -24,7 +24,7 @@ public struct SubsystemRates: Sendable, Equatable {
 
 /// Calculates rates from the workers' counters. It keeps the reports of the last ten seconds for each worker, with the database's
 /// timestamps.
-public struct History: Sendable {
+package struct History: Sendable {
     private struct Report {
         var at: Double
         var counters: [String: SubsystemCounters]
@@ -38,7 +38,7 @@ public struct History: Sendable {
     }
 
     /// The number of seconds over which rates are calculated.
-    public static let window = 10.0
+    package static let window = 10.0
     /// The maximum number of reports to keep; a worker sends at most two per second.
     private static let reportsMax = 32
     /// The maximum number of points in ``curve``.
@@ -48,13 +48,13 @@ public struct History: Sendable {
     private var failures: [(at: Double, dead: Int)] = []
     private var lastNow: Double?
     /// Finished jobs per second in the whole fleet, the latest last.
-    public private(set) var curve: [Double] = []
+    package private(set) var curve: [Double] = []
     /// The same for jobs that failed for good.
     private(set) var failedCurve: [Double] = []
 
-    public init() {}
+    package init() {}
 
-    public mutating func add(_ snapshot: LedgerSnapshot, at now: Double) {
+    package mutating func add(_ snapshot: LedgerSnapshot, at now: Double) {
         let present = snapshot.workers.filter { $0.state != "gone" }
         var kept: [Int64: Track] = [:]
         for worker in present {
@@ -82,7 +82,7 @@ public struct History: Sendable {
     static let failureWindow = 60.0
 
     /// The number of jobs that failed in the last minute, or since the start if that is shorter.
-    public var recentFailures: Int {
+    package var recentFailures: Int {
         guard let first = failures.first, let last = failures.last else { return 0 }
         return max(0, last.dead - first.dead)
     }
@@ -111,7 +111,7 @@ public struct History: Sendable {
     }
 
     /// The rates by subsystem.
-    public var rates: [String: SubsystemRates] {
+    package var rates: [String: SubsystemRates] {
         var rates: [String: SubsystemRates] = [:]
         for track in tracks.values where track.isFresh {
             guard let first = track.reports.first, let last = track.reports.last else { continue }
@@ -128,7 +128,7 @@ public struct History: Sendable {
     }
 
     /// Finished jobs per second of one worker; nil if it does not report them.
-    public func ended(worker: Int64) -> Double? {
+    package func ended(worker: Int64) -> Double? {
         guard let track = tracks[worker], track.isFresh, let first = track.reports.first,
             let last = track.reports.last, first.at < last.at, !last.counters.isEmpty
         else { return nil }

@@ -3,18 +3,18 @@ import Foundation
 import PostgresClient
 
 /// What to check, and the thresholds.
-public struct DoctorConfiguration: Sendable {
-    public var amqp: AMQPConfiguration
-    public var database: PostgresConfiguration
+package struct DoctorConfiguration: Sendable {
+    package var amqp: AMQPConfiguration
+    package var database: PostgresConfiguration
     /// If nil, the checks that need the management plugin are skipped.
-    public var management: ManagementAddress?
+    package var management: ManagementAddress?
     /// Subsystems whose queues must exist, in addition to those that the ledger knows.
-    public var subsystems: [String]
+    package var subsystems: [String]
     /// The longest timeout of an attempt, by subsystem.
-    public var longestRuns: [String: Duration]
-    public var thresholds = Thresholds()
+    package var longestRuns: [String: Duration]
+    package var thresholds = Thresholds()
 
-    public init(
+    package init(
         amqp: AMQPConfiguration, database: PostgresConfiguration, management: ManagementAddress? = nil,
         subsystems: [String], longestRuns: [String: Duration] = [:]
     ) {
@@ -27,29 +27,29 @@ public struct DoctorConfiguration: Sendable {
 }
 
 /// The values at which something becomes a fault.
-public struct Thresholds: Sendable {
+package struct Thresholds: Sendable {
     /// The maximum number of messages in `gaia.dead`, and in `gaia.unroutable`.
-    public var deadLettersMax = 100
+    package var deadLettersMax = 100
     /// The maximum difference between two clocks. The broker gives its time in whole seconds.
-    public var clockApartMax: Duration = .seconds(5)
+    package var clockApartMax: Duration = .seconds(5)
     /// The minimum free disk space above the broker's limit, in bytes.
-    public var diskHeadroomBytesMin = 1 << 30
+    package var diskHeadroomBytesMin = 1 << 30
     /// The maximum share of the broker's memory limit.
-    public var memoryShareMax = 0.9
+    package var memoryShareMax = 0.9
     /// The maximum share of the database's connections.
-    public var connectionShareMax = 0.8
+    package var connectionShareMax = 0.8
     /// The maximum age of a transaction.
-    public var transactionAgeMax: Duration = .seconds(600)
+    package var transactionAgeMax: Duration = .seconds(600)
     /// The longest time that the database keeps the session of a machine that has disappeared.
-    public var vanishedSessionMax: Duration = .seconds(60)
+    package var vanishedSessionMax: Duration = .seconds(60)
     /// The longest time that a delivery can be overdue.
-    public var overdueMax: Duration = .seconds(60)
+    package var overdueMax: Duration = .seconds(60)
 
-    public init() {}
+    package init() {}
 }
 
 /// The address of RabbitMQ's management plugin, and the user who logs in.
-public struct ManagementAddress: Sendable, CustomStringConvertible {
+package struct ManagementAddress: Sendable, CustomStringConvertible {
     /// Without user, password and trailing slash.
     let url: String
     let host: String
@@ -61,7 +61,7 @@ public struct ManagementAddress: Sendable, CustomStringConvertible {
 
     /// - Parameter fallback: the source of user, password and certificate authorities if the URL has none.
     /// - Throws: ``ManagementAddressError``. It never contains the password.
-    public init(url text: String, fallback: AMQPConfiguration) throws(ManagementAddressError) {
+    package init(url text: String, fallback: AMQPConfiguration) throws(ManagementAddressError) {
         guard var parts = URLComponents(string: text), let scheme = parts.scheme?.lowercased(),
             ["http", "https"].contains(scheme), let host = parts.host, !host.isEmpty
         else { throw ManagementAddressError() }
@@ -76,9 +76,9 @@ public struct ManagementAddress: Sendable, CustomStringConvertible {
         caFile = fallback.tls.caFile
     }
 
-    public var description: String { url }
+    package var description: String { url }
 }
 
-public struct ManagementAddressError: Error, Sendable, CustomStringConvertible {
-    public let description = "it must be an HTTP address, such as http://user:password@host:15672"
+package struct ManagementAddressError: Error, Sendable, CustomStringConvertible {
+    package let description = "it must be an HTTP address, such as http://user:password@host:15672"
 }

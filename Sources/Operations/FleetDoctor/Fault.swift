@@ -1,5 +1,5 @@
 /// Every problem that `gaia doctor` can find. The raw value is its code, which never changes.
-public enum Fault: String, Sendable, CaseIterable {
+package enum Fault: String, Sendable, CaseIterable {
     // Exchanges and queues
     case exchangeMissing = "exchange-missing"
     case exchangeKind = "exchange-kind"
@@ -68,10 +68,10 @@ public enum Fault: String, Sendable, CaseIterable {
     case databaseRoleWide = "database-role-wide"
     case grantMissing = "grant-missing"
 
-    public var code: String { rawValue }
-    public var level: Level { facts.level }
+    package var code: String { rawValue }
+    package var level: Level { facts.level }
     /// The problem and its consequence, in one sentence.
-    public var summary: String { facts.summary }
+    package var summary: String { facts.summary }
 
     private var facts: (level: Level, summary: String) {
         switch self {

@@ -1,12 +1,12 @@
 /// A fault in one place.
-public struct Finding: Sendable, Hashable {
-    public let fault: Fault
+package struct Finding: Sendable, Hashable {
+    package let fault: Fault
     /// Where it is, such as `queue gaia.jobs.api`.
-    public let place: String
+    package let place: String
     /// What is wrong, in one sentence.
-    public let message: String
+    package let message: String
     /// How to fix it.
-    public let remedy: String
+    package let remedy: String
 
     init(_ fault: Fault, _ place: String, _ message: String, remedy: String) {
         self.fault = fault
@@ -17,7 +17,7 @@ public struct Finding: Sendable, Hashable {
 }
 
 /// The severity of a fault.
-public enum Level: String, Sendable, CaseIterable {
+package enum Level: String, Sendable, CaseIterable {
     /// Jobs are lost or stuck, or will be soon.
     case error
     /// The fleet works, but is less safe than it could be, or will soon run into a limit.

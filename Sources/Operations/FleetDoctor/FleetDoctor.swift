@@ -17,17 +17,17 @@ import PostgresClient
 /// The probes only read, and list what they could not check. The checks are pure functions from the snapshot to findings, one
 /// file for each group. They compare the deployment with ``FleetBroker/topology(subsystems:)``, ``BrokerDefinitions/Role`` and
 /// ``FleetStore/schemaStatus()``.
-public struct FleetDoctor: Sendable {
+package struct FleetDoctor: Sendable {
     private let configuration: DoctorConfiguration
     private let logger: Logger
 
-    public init(_ configuration: DoctorConfiguration, logger: Logger) {
+    package init(_ configuration: DoctorConfiguration, logger: Logger) {
         self.configuration = configuration
         self.logger = logger
     }
 
     /// Runs all checks once. If a server cannot be reached, the report says so and contains the findings for the others.
-    public func examine() async -> DoctorReport {
+    package func examine() async -> DoctorReport {
         var unreachable: [String] = []
         var notChecked: [String] = []
 
@@ -81,18 +81,18 @@ public struct FleetDoctor: Sendable {
 }
 
 /// The result of checking a deployment.
-public struct DoctorReport: Sendable {
+package struct DoctorReport: Sendable {
     /// The servers and the fleet that were checked, one line each.
-    public let seen: [String]
+    package let seen: [String]
     /// Errors first.
-    public internal(set) var findings: [Finding]
+    package internal(set) var findings: [Finding]
     /// What could not be checked, and why.
-    public let notChecked: [String]
+    package let notChecked: [String]
     /// Servers that did not answer or refused the login.
-    public let unreachable: [String]
+    package let unreachable: [String]
 
     /// The same report with only the wanted faults.
-    public func keeping(_ isWanted: (Fault) -> Bool) -> DoctorReport {
+    package func keeping(_ isWanted: (Fault) -> Bool) -> DoctorReport {
         var kept = self
         kept.findings = findings.filter { isWanted($0.fault) }
         return kept

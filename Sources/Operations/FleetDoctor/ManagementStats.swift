@@ -1,24 +1,24 @@
 import Foundation
 
 /// Statistics that only RabbitMQ's management plugin has. They are cheap to read, so you can poll them.
-public struct ManagementStats: Sendable {
+package struct ManagementStats: Sendable {
     /// The number of unacknowledged messages, by queue.
-    public let unacknowledged: [String: Int]
+    package let unacknowledged: [String: Int]
     /// Nodes with an alarm, such as `rabbit@host is short of memory`.
-    public let alarms: [String]
+    package let alarms: [String]
 
     /// Reads the statistics.
-    public struct Client: Sendable {
+    package struct Client: Sendable {
         private let address: ManagementAddress
         private let host: String
 
-        public init(_ address: ManagementAddress, virtualHost: String) {
+        package init(_ address: ManagementAddress, virtualHost: String) {
             self.address = address
             host = ManagementClient.escaped(virtualHost)
         }
 
         /// - Throws: if the plugin does not answer or refuses the user.
-        public func ask() async throws -> ManagementStats {
+        package func ask() async throws -> ManagementStats {
             try await ManagementClient.with(address) { client in
                 let queues: [Queue] = try await client.get("queues/\(host)?columns=name,messages_unacknowledged")
                     .content

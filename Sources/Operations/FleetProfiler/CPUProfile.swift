@@ -1,20 +1,20 @@
 /// A CPU profile of a process: stacks with their number of samples.
-public struct CPUProfile: Sendable, Equatable {
+package struct CPUProfile: Sendable, Equatable {
     /// The duration and the sampling rate of a profile.
-    public struct Request: Sendable, Equatable {
-        public static let secondsRange = 1...300
-        public static let hertzRange = 1...1_000
+    package struct Request: Sendable, Equatable {
+        package static let secondsRange = 1...300
+        package static let hertzRange = 1...1_000
 
-        public static let secondsDefault = 10
-        public static let hertzDefault = 99
+        package static let secondsDefault = 10
+        package static let hertzDefault = 99
 
-        public let seconds: Int
+        package let seconds: Int
         /// Samples per second of a thread's CPU time. The default is 99 instead of 100, so that samples do not coincide with
         /// periodic work.
-        public let hertz: Int
+        package let hertz: Int
 
         /// - Throws: ``ProfileError/outOfRange(_:_:)``
-        public init(seconds: Int = secondsDefault, hertz: Int = hertzDefault) throws(ProfileError) {
+        package init(seconds: Int = secondsDefault, hertz: Int = hertzDefault) throws(ProfileError) {
             guard Self.secondsRange.contains(seconds) else { throw .outOfRange("seconds", Self.secondsRange) }
             guard Self.hertzRange.contains(hertz) else { throw .outOfRange("hertz", Self.hertzRange) }
             self.seconds = seconds
@@ -24,26 +24,26 @@ public struct CPUProfile: Sendable, Equatable {
 
     /// The number of samples of each stack. A stack starts with the thread's name, then has its frames from outermost to
     /// innermost.
-    public var stacks: [[String]: Int] = [:]
-    public let request: Request
+    package var stacks: [[String]: Int] = [:]
+    package let request: Request
     /// The number of samples in all stacks.
-    public var samples: Int { stacks.values.reduce(0, +) }
+    package var samples: Int { stacks.values.reduce(0, +) }
     /// The number of samples that were lost because the buffer was full.
-    public var dropped = 0
+    package var dropped = 0
     /// The number of sampled threads.
-    public var threads = 0
+    package var threads = 0
     /// The number of threads without samples, because they block SIGPROF or could not get a timer.
-    public var unsampledThreads = 0
+    package var unsampledThreads = 0
 
     /// The profile as text for speedscope, inferno and flamegraph.pl: one line for each stack, with frames separated by
     /// semicolons, then a space and the count.
-    public var folded: String {
+    package var folded: String {
         stacks.map { "\($0.key.joined(separator: ";")) \($0.value)\n" }.sorted().joined()
     }
 }
 
 /// Why a profile could not be taken.
-public enum ProfileError: Error, Equatable, CustomStringConvertible {
+package enum ProfileError: Error, Equatable, CustomStringConvertible {
     case outOfRange(String, ClosedRange<Int>)
     /// An unknown query parameter.
     case unknown(String)
@@ -54,7 +54,7 @@ public enum ProfileError: Error, Equatable, CustomStringConvertible {
     /// The task was cancelled.
     case cancelled
 
-    public var description: String {
+    package var description: String {
         switch self {
         case .outOfRange(let name, let range):
             "\(name) must be a whole number from \(range.lowerBound) to \(range.upperBound)"

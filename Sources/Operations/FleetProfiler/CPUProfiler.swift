@@ -2,7 +2,7 @@ import CProfiler
 import Glibc
 
 /// Takes CPU profiles of this process.
-public enum CPUProfiler {
+package enum CPUProfiler {
     /// How often the ring buffer is emptied. At 1,000 Hz on 64 CPUs, it does not fill up in this time.
     private static let round: Duration = .milliseconds(50)
     /// How often to look for new threads, in rounds. This costs more than emptying the buffer.
@@ -15,7 +15,7 @@ public enum CPUProfiler {
     /// Samples all threads for the requested time.
     ///
     /// - Throws: ``ProfileError``. If the task is cancelled, this throws at once.
-    public static func take(_ request: CPUProfile.Request) async throws(ProfileError) -> CPUProfile {
+    package static func take(_ request: CPUProfile.Request) async throws(ProfileError) -> CPUProfile {
         let (counts, threads) = try await sample(request)
         var symbolizer = Symbolizer()
         symbolizer.resolve(Set(counts.stacks.keys.flatMap(\.frames)))

@@ -2,17 +2,17 @@ import CProfiler
 import Glibc
 
 /// A snapshot of this process's memory. Sizes are in bytes. Values that the kernel does not provide are nil.
-public struct MemorySnapshot: Codable, Sendable {
-    public struct Heap: Codable, Sendable {
+package struct MemorySnapshot: Codable, Sendable {
+    package struct Heap: Codable, Sendable {
         /// Allocated memory, including large blocks with their own mapping.
-        public let inUse: Int
+        package let inUse: Int
         /// Free memory in the allocator's areas. It is kept for reuse, and only some of it returns to the kernel.
-        public let free: Int
+        package let free: Int
         /// Large blocks with their own mapping; part of `inUse`.
-        public let mapped: Int
-        public let mappedBlocks: Int
+        package let mapped: Int
+        package let mappedBlocks: Int
         /// The total size of the allocator's areas.
-        public let areas: Int
+        package let areas: Int
 
         enum CodingKeys: String, CodingKey {
             case inUse = "in_use_bytes"
@@ -24,14 +24,14 @@ public struct MemorySnapshot: Codable, Sendable {
     }
 
     /// All mappings of one file, or with one purpose, such as stacks.
-    public struct Use: Codable, Sendable, Equatable {
-        public let name: String
-        public var parts = 0
-        public var size = 0
-        public var resident = 0
-        public var proportional = 0
-        public var dirty = 0
-        public var swapped = 0
+    package struct Use: Codable, Sendable, Equatable {
+        package let name: String
+        package var parts = 0
+        package var size = 0
+        package var resident = 0
+        package var proportional = 0
+        package var dirty = 0
+        package var swapped = 0
 
         enum CodingKeys: String, CodingKey {
             case name, parts
@@ -44,21 +44,21 @@ public struct MemorySnapshot: Codable, Sendable {
     }
 
     /// Memory in RAM (RSS), including shared pages.
-    public let resident: Int?
+    package let resident: Int?
     /// The proportional set size (PSS): a page shared by n processes counts as 1/n.
-    public let proportional: Int?
+    package let proportional: Int?
     /// Private pages that were written to. They are freed when the process exits.
-    public let dirty: Int?
-    public let swapped: Int?
+    package let dirty: Int?
+    package let swapped: Int?
     /// The highest value of `resident` so far.
-    public let peak: Int?
-    public let heap: Heap
+    package let peak: Int?
+    package let heap: Heap
     /// The resident size of all stacks except the main thread's.
-    public let stacks: Int
-    public let threads: Int
-    public let descriptors: Int
+    package let stacks: Int
+    package let threads: Int
+    package let descriptors: Int
     /// The largest mappings by resident size.
-    public let uses: [Use]
+    package let uses: [Use]
 
     /// The maximum length of `uses`.
     static let usesMax = 16
@@ -74,7 +74,7 @@ public struct MemorySnapshot: Codable, Sendable {
     }
 
     /// Takes a snapshot. This takes some milliseconds, because the kernel counts pages.
-    public static func take() -> MemorySnapshot {
+    package static func take() -> MemorySnapshot {
         let rollup = ProcFile.fields("/proc/self/smaps_rollup")
         var heap = gaia_heap()
         gaia_heap_read(&heap)

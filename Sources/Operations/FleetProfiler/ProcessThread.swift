@@ -1,13 +1,13 @@
 import Glibc
 
 /// A thread of this process.
-public struct ProcessThread: Sendable, Equatable {
-    public let identifier: pid_t
-    public let name: String
+package struct ProcessThread: Sendable, Equatable {
+    package let identifier: pid_t
+    package let name: String
     /// The state from proc(5): `R` running or runnable, `S` sleeping, `D` waiting for a disk.
-    public let state: String
+    package let state: String
     /// CPU time in seconds, in user mode and in the kernel.
-    public let user, system: Double
+    package let user, system: Double
     /// A mask of the signals that it blocks. Not part of the JSON.
     private var blocked: UInt64 = 0
 
@@ -35,7 +35,7 @@ public struct ProcessThread: Sendable, Equatable {
     static func identifiers() -> Set<pid_t> { Set(ProcFile.names("/proc/self/task").compactMap { pid_t($0) }) }
 
     /// All threads of this process.
-    public static func all() -> [ProcessThread] {
+    package static func all() -> [ProcessThread] {
         identifiers().sorted().compactMap { ProcessThread($0) }
     }
 }

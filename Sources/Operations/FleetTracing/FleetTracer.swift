@@ -1,12 +1,12 @@
 import FleetObservability
 import Synchronization
-public import Tracing
+package import Tracing
 
 /// Creates spans and adds them to a queue when they end.
 ///
 /// The process that starts a trace decides whether it is sampled, from the trace id and the ratio. All other processes follow the
 /// sampled flag in `traceparent`.
-public final class FleetTracer: Tracer {
+package final class FleetTracer: Tracer {
     private let threshold: UInt64
     private let queue: SpanQueue
 
@@ -17,7 +17,7 @@ public final class FleetTracer: Tracer {
         self.queue = queue
     }
 
-    public func startSpan<Instant: TracerInstant>(
+    package func startSpan<Instant: TracerInstant>(
         _ operationName: String, context: @autoclosure () -> ServiceContext, ofKind kind: SpanKind,
         at instant: @autoclosure () -> Instant, function: String, file fileID: String, line: UInt
     ) -> FleetSpan {
@@ -33,15 +33,15 @@ public final class FleetTracer: Tracer {
     }
 
     /// Does nothing: spans are sent automatically, at the latest when the process shuts down.
-    public func forceFlush() {}
+    package func forceFlush() {}
 
-    public func inject<Carrier, Inject: Injector>(
+    package func inject<Carrier, Inject: Injector>(
         _ context: ServiceContext, into carrier: inout Carrier, using injector: Inject
     ) where Inject.Carrier == Carrier {
         if let trace = context.trace { injector.inject(trace.text, forKey: "traceparent", into: &carrier) }
     }
 
-    public func extract<Carrier, Extract: Extractor>(
+    package func extract<Carrier, Extract: Extractor>(
         _ carrier: Carrier, into context: inout ServiceContext, using extractor: Extract
     ) where Extract.Carrier == Carrier {
         if let text = extractor.extract(key: "traceparent", from: carrier), let trace = TraceContext(parsing: text) {
@@ -51,7 +51,7 @@ public final class FleetTracer: Tracer {
 }
 
 /// An operation in a trace. If it is not sampled, it records nothing and only passes on its context.
-public final class FleetSpan: Tracing.Span {
+package final class FleetSpan: Tracing.Span {
     private struct State {
         var name: String
         var attributes: SpanAttributes = [:]
@@ -64,7 +64,7 @@ public final class FleetSpan: Tracing.Span {
     /// The maximum number of attributes, of events and of links. These are OpenTelemetry's default limits; the rest is dropped.
     static let partsMax = 128
 
-    public let context: ServiceContext
+    package let context: ServiceContext
     private let own: TraceContext
     private let parent: UInt64?
     private let kind: SpanKind
@@ -85,30 +85,30 @@ public final class FleetSpan: Tracing.Span {
         state = Mutex(State(name: name))
     }
 
-    public var isRecording: Bool { queue != nil }
+    package var isRecording: Bool { queue != nil }
 
-    public var operationName: String {
+    package var operationName: String {
         get { state.withLock { $0.name } }
         set { change { $0.name = newValue } }
     }
 
-    public var attributes: SpanAttributes {
+    package var attributes: SpanAttributes {
         get { state.withLock { $0.attributes } }
         set { change { $0.attributes = newValue } }
     }
 
-    public func setStatus(_ status: SpanStatus) { change { $0.status = status } }
+    package func setStatus(_ status: SpanStatus) { change { $0.status = status } }
 
-    public func addEvent(_ event: SpanEvent) {
+    package func addEvent(_ event: SpanEvent) {
         change { if $0.events.count < Self.partsMax { $0.events.append(event) } }
     }
 
-    public func addLink(_ link: SpanLink) {
+    package func addLink(_ link: SpanLink) {
         change { if $0.links.count < Self.partsMax { $0.links.append(link) } }
     }
 
     /// Records only the type of the error. Its message can quote payloads, so it stays in the ledger.
-    public func recordError<Instant: TracerInstant>(
+    package func recordError<Instant: TracerInstant>(
         _ error: any Error, attributes: SpanAttributes, at instant: @autoclosure () -> Instant
     ) {
         guard isRecording else { return }
@@ -118,7 +118,7 @@ public final class FleetSpan: Tracing.Span {
     }
 
     /// Only the first call has an effect.
-    public func end<Instant: TracerInstant>(at instant: @autoclosure () -> Instant) {
+    package func end<Instant: TracerInstant>(at instant: @autoclosure () -> Instant) {
         guard let queue else { return }
         let end = max(instant().nanosecondsSinceEpoch, start)
         let ended = state.withLock { state -> EndedSpan? in

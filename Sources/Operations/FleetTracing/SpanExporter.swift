@@ -7,25 +7,25 @@ import ServiceLifecycle
 import Tracing
 
 /// The configuration of the span exporter.
-public struct TracingConfiguration: Sendable {
+package struct TracingConfiguration: Sendable {
     /// The collector's address for traces, such as `http://127.0.0.1:4318/v1/traces`.
-    public var url: String
+    package var url: String
     /// Sent as `Authorization: Bearer …`.
-    public var token: String?
+    package var token: String?
     /// The share of the traces started here that are sampled, from 0 to 1.
-    public var ratio: Double
+    package var ratio: Double
     /// OpenTelemetry's resource attributes of this process, such as `service.name`.
-    public var resource: [String: String]
+    package var resource: [String: String]
     /// How long to wait before sending a batch that is not full.
-    public var interval: Duration = .seconds(5)
+    package var interval: Duration = .seconds(5)
     /// The maximum number of spans that wait to be sent.
-    public var queueMax = 2_048
+    package var queueMax = 2_048
     /// The maximum number of spans in one request.
-    public var batchMax = 512
+    package var batchMax = 512
     /// The timeout of a request, and of sending the remaining spans when the process shuts down.
-    public var timeout: Duration = .seconds(10)
+    package var timeout: Duration = .seconds(10)
 
-    public init(url: String, token: String? = nil, ratio: Double = 1, resource: [String: String]) {
+    package init(url: String, token: String? = nil, ratio: Double = 1, resource: [String: String]) {
         self.url = url
         self.token = token
         self.ratio = ratio
@@ -37,9 +37,9 @@ public struct TracingConfiguration: Sendable {
 ///
 /// Put it before all other services in a service group, so that it shuts down after them. If the collector is not available (429,
 /// 502, 503, 504 or no connection), a batch is retried with increasing pauses. If it rejects a batch, the batch is dropped.
-public final class SpanExporter: Service {
+package final class SpanExporter: Service {
     /// The tracer for `InstrumentationSystem.bootstrap(_:)`.
-    public let tracer: FleetTracer
+    package let tracer: FleetTracer
     private let configuration: TracingConfiguration
     private let queue: SpanQueue
     private let http: CurlMulti
@@ -47,7 +47,7 @@ public final class SpanExporter: Service {
     private let sent, refused, dropped: Counter
     private let logger: Logger
 
-    public init(_ configuration: TracingConfiguration, logger: Logger, metrics: (any MetricsFactory)? = nil) {
+    package init(_ configuration: TracingConfiguration, logger: Logger, metrics: (any MetricsFactory)? = nil) {
         let metrics = metrics ?? MetricsSystem.factory
         func counter(_ outcome: String) -> Counter {
             Counter(label: "gaia_trace_spans_total", dimensions: [("outcome", outcome)], factory: metrics)
@@ -61,7 +61,7 @@ public final class SpanExporter: Service {
         resource = OTLP.Resource(configuration.resource)
     }
 
-    public func run() async throws {
+    package func run() async throws {
         await cancelWhenGracefulShutdown { await self.send() }
         // No more spans are created now. Send the remaining ones in a separate task, so that cancellation does not stop it.
         let rest = Task { await self.sendRest() }

@@ -7,13 +7,13 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import FleetWorker
-import MemorySubsystem
+import MemoryFeature
 import NetworkClient
 import NetworkSubsystem
 import PostgresClient
 import ProcessSubsystem
 import RootedFiles
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// The subsystems that are built into our programs.
 package enum BuiltInSubsystems {

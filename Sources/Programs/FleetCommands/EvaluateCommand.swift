@@ -2,7 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetModel
 import Foundation
-import UsabilitySubsystem
+import UsabilityFeature
 
 extension UsabilityCommand {
     struct Evaluate: AsyncParsableCommand {

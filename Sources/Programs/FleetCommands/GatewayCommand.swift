@@ -1,6 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetGateway
+import GatewayFeature
 import FleetHTTP
 import FleetModel
 import FleetMonitoring

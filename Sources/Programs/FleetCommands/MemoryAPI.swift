@@ -6,7 +6,7 @@ import FleetMonitoring
 import FleetStore
 import Foundation
 import Logging
-import MemorySubsystem
+import MemoryFeature
 import Metrics
 import PostgresClient
 import ServiceLifecycle

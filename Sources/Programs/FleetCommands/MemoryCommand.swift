@@ -3,7 +3,7 @@ import FleetConfiguration
 import FleetModel
 import FleetObservability
 import Foundation
-import MemorySubsystem
+import MemoryFeature
 
 extension SearchParameters.Mode: ExpressibleByArgument {}
 

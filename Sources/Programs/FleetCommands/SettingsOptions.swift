@@ -5,15 +5,15 @@ import FileSubsystem
 import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
-import FleetGateway
+import GatewayFeature
 import FleetHTTP
 import FleetModel
 import Foundation
 import Logging
-import MemorySubsystem
+import MemoryFeature
 import NetworkSubsystem
 import ProcessSubsystem
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// The options of every command that needs settings.
 package struct SettingsOptions: ParsableArguments {

@@ -2,7 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetModel
 import FleetStore
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// `gaia usability …`
 struct UsabilityCommand: AsyncParsableCommand {

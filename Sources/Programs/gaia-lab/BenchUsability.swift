@@ -10,7 +10,7 @@ import FleetStack
 import Foundation
 import PostgresClient
 import Synchronization
-import UsabilitySubsystem
+import UsabilityFeature
 
 extension BenchCommand {
     /// `./gaia bench usability`

@@ -7,7 +7,7 @@ import FleetStack
 import FleetStore
 import Foundation
 import PostgresClient
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// Private servers, a dispatcher, a worker, `gaia web` and a teacher: for the classroom demo and its benchmark.
 struct ClassroomFleet: Sendable {

@@ -3,7 +3,7 @@ import FleetCommands
 import FleetModel
 import Foundation
 import PostgresClient
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// `./gaia demo classroom`
 struct DemoClassroom: AsyncParsableCommand {

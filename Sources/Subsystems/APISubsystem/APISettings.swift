@@ -2,24 +2,24 @@ import AddressPolicy
 import FleetModel
 
 /// The settings `api.…`.
-public struct APISettings: SettingGroup {
-    public var connections = 1_000
-    public var connectionsPerHost = 256
-    public var responseBytesMax = 256 << 10
-    public var fileBytesMax = 1 << 30
-    public var batchBytesMax = 512 << 10
-    public var addresses = AddressPolicy.globalOnly
-    public var caFile: String?
-    public var verifiesTLS = true
-    public var breaker = BreakerRules()
+package struct APISettings: SettingGroup {
+    package var connections = 1_000
+    package var connectionsPerHost = 256
+    package var responseBytesMax = 256 << 10
+    package var fileBytesMax = 1 << 30
+    package var batchBytesMax = 512 << 10
+    package var addresses = AddressPolicy.globalOnly
+    package var caFile: String?
+    package var verifiesTLS = true
+    package var breaker = BreakerRules()
     /// Maximum number of hosts with a circuit breaker. The least recently used ones are removed first.
-    public var breakerHostsMax = 1_000
+    package var breakerHostsMax = 1_000
 
-    public init() {}
+    package init() {}
 
-    public static let sections = ["api": "HTTP calls (docs/jobs/api.md)."]
+    package static let sections = ["api": "HTTP calls (docs/jobs/api.md)."]
 
-    public static let settings: [Setting<APISettings>] = [
+    package static let settings: [Setting<APISettings>] = [
         .number("api.connections", \.connections, 1...10_000, "Maximum number of HTTP connections of a worker."),
         .number(
             "api.connections_per_host", \.connectionsPerHost, 1...10_000,
@@ -60,13 +60,13 @@ public struct APISettings: SettingGroup {
 }
 
 /// When a circuit breaker opens, and for how long.
-public struct BreakerRules: Sendable, Hashable {
-    public var window: Duration = .seconds(10)
-    public var failurePercent = 50
-    public var callsMin = 20
-    public var coolDown: Duration = .seconds(5)
+package struct BreakerRules: Sendable, Hashable {
+    package var window: Duration = .seconds(10)
+    package var failurePercent = 50
+    package var callsMin = 20
+    package var coolDown: Duration = .seconds(5)
     /// How many test calls must succeed to close the breaker. Up to this many can run at the same time.
-    public var probes = 3
+    package var probes = 3
 
-    public init() {}
+    package init() {}
 }

@@ -18,13 +18,13 @@ import RootedFiles
 /// ```
 ///
 /// A worker has one `APISubsystem`, with one connection pool for all its calls.
-public struct APISubsystem: Subsystem {
+package struct APISubsystem: Subsystem {
     private let caller: APICaller
 
     /// - Parameters:
     ///   - results: where to write bodies that are too large for a result. If nil, such calls fail.
     ///   - metrics: where the metrics go.
-    public init(
+    package init(
         _ settings: APISettings = APISettings(), results: ResultFiles? = nil,
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) {
@@ -41,10 +41,10 @@ public struct APISubsystem: Subsystem {
     }
 
     /// The job types of this subsystem.
-    public var definitions: [JobDefinition] { [request, batch] }
+    package var definitions: [JobDefinition] { [request, batch] }
 
     /// The current state, for `gaia status` and the like.
-    public var status: APIStatus {
+    package var status: APIStatus {
         let load = caller.gate.load
         return APIStatus(
             active: load.active, waiting: load.waiting, connectionsMax: caller.settings.connections,
@@ -52,7 +52,7 @@ public struct APISubsystem: Subsystem {
     }
 
     /// One line for each host whose circuit breaker is not closed.
-    public var notices: [String] {
+    package var notices: [String] {
         status.breakers.filter { $0.state != CircuitBreaker.State.closed.rawValue }.map { breaker in
             "circuit breaker for \(breaker.host) is \(breaker.state)"
                 + (breaker.pauseMilliseconds.map { ", no calls for \($0) ms" } ?? "")
@@ -60,7 +60,7 @@ public struct APISubsystem: Subsystem {
     }
 
     /// Cancels all calls and closes the connections.
-    public func close() async { await caller.curl.close() }
+    package func close() async { await caller.curl.close() }
 
     /// Makes one call for the handler of another subsystem.
     package func call(_ parameters: RequestParameters, key: String, _ context: JobContext) async throws -> RequestOutput
@@ -87,13 +87,13 @@ public struct APISubsystem: Subsystem {
 }
 
 /// The state of an ``APISubsystem``.
-public struct APIStatus: Codable, Sendable, Hashable {
+package struct APIStatus: Codable, Sendable, Hashable {
     /// Calls that have a slot, and calls that wait for one.
-    public let active: Int
-    public let waiting: Int
-    public let connectionsMax: Int
+    package let active: Int
+    package let waiting: Int
+    package let connectionsMax: Int
     /// Circuit breakers that are open or have recent failures, the worst first.
-    public let breakers: [BreakerStatus]
+    package let breakers: [BreakerStatus]
 
     static let breakersMax = 100
 

@@ -2,12 +2,12 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `api.batch.v1`.
-public struct BatchParameters: JobParameters {
-    public static let type: JobType = "api.batch.v1"
-    public static let outputSchema = JSONSchema.inferred(from: BatchOutput.self)
+package struct BatchParameters: JobParameters {
+    package static let type: JobType = "api.batch.v1"
+    package static let outputSchema = JSONSchema.inferred(from: BatchOutput.self)
 
     /// When the batch as a whole succeeds.
-    public enum Requirement: String, Codable, Sendable, CaseIterable {
+    package enum Requirement: String, Codable, Sendable, CaseIterable {
         /// At least one call succeeded.
         case any
         /// Each call succeeded.
@@ -15,27 +15,27 @@ public struct BatchParameters: JobParameters {
     }
 
     /// 1 to 500 calls, with the parameters of `api.request.v1`.
-    public var calls: [RequestParameters]
+    package var calls: [RequestParameters]
     /// How many calls run at the same time, 1 to 64; 8 when absent.
-    public var concurrency: Int?
+    package var concurrency: Int?
     /// `any` when absent.
-    public var require: Requirement?
+    package var require: Requirement?
     /// The response headers that the output keeps; `content-type` when absent.
-    public var keepHeaders: [String]?
+    package var keepHeaders: [String]?
 
     enum CodingKeys: String, CodingKey {
         case calls, concurrency, require
         case keepHeaders = "keep_headers"
     }
 
-    public static let callsMax = 500
-    public static let concurrencyDefault = 8
-    public static let concurrencyMax = 64
-    public static let keepHeadersMax = 16
+    package static let callsMax = 500
+    package static let concurrencyDefault = 8
+    package static let concurrencyMax = 64
+    package static let keepHeadersMax = 16
     /// The time limit for one attempt.
-    public static let timeout = Duration.seconds(15 * 60)
+    package static let timeout = Duration.seconds(15 * 60)
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "calls": .array(
                 of: RequestParameters.schema,
@@ -52,7 +52,7 @@ public struct BatchParameters: JobParameters {
                     "response headers to keep in the output, at most \(keepHeadersMax); content-type when absent"),
         ], required: ["calls"])
 
-    public init(
+    package init(
         calls: [RequestParameters], concurrency: Int? = nil, require: Requirement? = nil, keepHeaders: [String]? = nil
     ) {
         self.calls = calls
@@ -61,7 +61,7 @@ public struct BatchParameters: JobParameters {
         self.keepHeaders = keepHeaders
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         guard (1...Self.callsMax).contains(calls.count) else {
             throw InvalidParameters("'calls' must have 1 to \(Self.callsMax) calls, but has \(calls.count)")
         }
@@ -84,27 +84,27 @@ public struct BatchParameters: JobParameters {
 }
 
 /// The output of `api.batch.v1`.
-public struct BatchOutput: Codable, Sendable {
-    public let succeeded: Int
-    public let failed: Int
+package struct BatchOutput: Codable, Sendable {
+    package let succeeded: Int
+    package let failed: Int
     /// In the order of the parameters' calls.
-    public let calls: [CallReport]
+    package let calls: [CallReport]
 }
 
 /// The result of one call of a batch: either `response` or `error`.
-public struct CallReport: Codable, Sendable {
-    public let response: RequestOutput?
-    public let error: CallError?
+package struct CallReport: Codable, Sendable {
+    package let response: RequestOutput?
+    package let error: CallError?
 }
 
 /// Why one call of a batch failed.
-public struct CallError: Codable, Sendable {
+package struct CallError: Codable, Sendable {
     /// `transient` and `throttled` calls can succeed if they are repeated, `permanent` ones cannot.
-    public let kind: String
-    public let code: String
-    public let message: String
+    package let kind: String
+    package let code: String
+    package let message: String
     /// For `throttled`: how long to wait before a retry.
-    public let retryAfterMilliseconds: Int64?
+    package let retryAfterMilliseconds: Int64?
 
     enum CodingKeys: String, CodingKey {
         case kind, code, message

@@ -75,16 +75,16 @@ final class BreakerTable: Sendable {
 }
 
 /// The state of a host's circuit breaker, for people.
-public struct BreakerStatus: Codable, Sendable, Hashable {
+package struct BreakerStatus: Codable, Sendable, Hashable {
     /// With its port.
-    public let host: String
+    package let host: String
     /// `closed`, `open` or `half-open`.
-    public let state: String
+    package let state: String
     /// Calls that finished within the window, and how many of them failed.
-    public let calls: Int
-    public let failures: Int
+    package let calls: Int
+    package let failures: Int
     /// How much longer the breaker stops calls, in milliseconds.
-    public let pauseMilliseconds: Int?
+    package let pauseMilliseconds: Int?
 
     enum CodingKeys: String, CodingKey {
         case host, state, calls, failures

@@ -4,21 +4,21 @@ import FoundationEssentials
 import RootedFiles
 
 /// The output of `api.request.v1`.
-public struct RequestOutput: Codable, Sendable {
-    public let status: Int
+package struct RequestOutput: Codable, Sendable {
+    package let status: Int
     /// Names are in lower case. Several headers with the same name are joined with commas.
-    public internal(set) var headers: [String: String]
+    package internal(set) var headers: [String: String]
     /// The body, if it is UTF-8 text.
-    public let body: String?
+    package let body: String?
     /// The body in Base64, if it is not UTF-8 text.
-    public let bodyBase64: String?
+    package let bodyBase64: String?
     /// The file with the body, if it is not in the output.
-    public let file: FileReference?
+    package let file: FileReference?
     /// The size of the body after decompression.
-    public let bytes: Int
+    package let bytes: Int
     /// The last URL, if there were redirects.
-    public let finalURL: String?
-    public let durationMilliseconds: Int64
+    package let finalURL: String?
+    package let durationMilliseconds: Int64
 
     enum CodingKeys: String, CodingKey {
         case status, headers, body, file, bytes

@@ -3,12 +3,12 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `api.request.v1`.
-public struct RequestParameters: JobParameters {
-    public static let type: JobType = "api.request.v1"
-    public static let outputSchema = JSONSchema.inferred(from: RequestOutput.self)
+package struct RequestParameters: JobParameters {
+    package static let type: JobType = "api.request.v1"
+    package static let outputSchema = JSONSchema.inferred(from: RequestOutput.self)
 
     /// Where the body of the response goes.
-    public enum Destination: String, Codable, Sendable, CaseIterable {
+    package enum Destination: String, Codable, Sendable, CaseIterable {
         /// Into the output. If it is larger than `api.response_bytes`, the job fails.
         case inline
         /// Into a file, whose path is in the output.
@@ -18,26 +18,26 @@ public struct RequestParameters: JobParameters {
     }
 
     /// `http://` or `https://`.
-    public var url: String
+    package var url: String
     /// `GET` when absent.
-    public var method: String?
+    package var method: String?
     /// `Idempotency-Key` is added with the job's key, unless it is set here.
-    public var headers: [String: String]?
+    package var headers: [String: String]?
     /// Sent unchanged.
-    public var body: String?
+    package var body: String?
     /// A JSON body, in place of `body`. Its content type is added, unless `headers` has one. Numbers and strings are sent
     /// unchanged.
-    public var json: RawJSON?
+    package var json: RawJSON?
     /// For the whole call, without the wait for a free connection, 1 to 240,000; 30,000 when absent.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
     /// The statuses that mean success; 200 to 299 when absent.
-    public var expectedStatus: [Int]?
+    package var expectedStatus: [Int]?
     /// Maximum number of redirects to follow, 0 to 20; none when absent.
-    public var followRedirects: Int?
+    package var followRedirects: Int?
     /// `auto` when absent.
-    public var response: Destination?
+    package var response: Destination?
     /// The file for the body, as `root:path`; when absent, a path derived from the job's key.
-    public var file: String?
+    package var file: String?
 
     enum CodingKeys: String, CodingKey {
         case url, method, headers, body, json, response, file
@@ -46,11 +46,11 @@ public struct RequestParameters: JobParameters {
         case followRedirects = "follow_redirects"
     }
 
-    public static let timeoutMillisecondsDefault = 30_000
-    public static let timeoutMillisecondsMax = 240_000
+    package static let timeoutMillisecondsDefault = 30_000
+    package static let timeoutMillisecondsMax = 240_000
     static let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "url": .string(description: "http:// or https://", format: "uri", lengthMax: CurlRequest.maxURLBytes),
             "method": .string(description: "GET when absent", values: methods),
@@ -75,7 +75,7 @@ public struct RequestParameters: JobParameters {
                     "the file for the body, as root:path; when absent, a path derived from the job's key"),
         ], required: ["url"])
 
-    public init(
+    package init(
         url: String, method: String? = nil, headers: [String: String]? = nil, body: String? = nil,
         json: RawJSON? = nil, timeoutMilliseconds: Int? = nil, expectedStatus: [Int]? = nil,
         followRedirects: Int? = nil, response: Destination? = nil, file: String? = nil
@@ -92,7 +92,7 @@ public struct RequestParameters: JobParameters {
         self.file = file
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try validateURL()
         if let method, !Self.methods.contains(method) {
             throw InvalidParameters("'method' must be one of \(Self.methods.joined(separator: ", "))")

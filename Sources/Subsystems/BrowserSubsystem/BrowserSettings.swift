@@ -5,26 +5,26 @@ import FleetModel
 import ProcessRunner
 
 /// The settings `browser.…`.
-public struct BrowserSettings: SettingGroup {
+package struct BrowserSettings: SettingGroup {
     /// Browsers and tabs, their sandbox, and the addresses that pages can reach.
-    public var pool = BrowserPoolSettings(egress: EgressLimits(bytesMax: 1 << 30))
-    public var egressBytesMax: Int {
+    package var pool = BrowserPoolSettings(egress: EgressLimits(bytesMax: 1 << 30))
+    package var egressBytesMax: Int {
         get { pool.egress.bytesMax ?? .max }
         set { pool.egress.bytesMax = newValue }
     }
-    public var leaseWait: Duration = .seconds(30)
-    public var inlineBytesMax = 128 << 10
-    public var fileBytesMax = 256 << 20
-    public var downloadsMax = 20
+    package var leaseWait: Duration = .seconds(30)
+    package var inlineBytesMax = 128 << 10
+    package var fileBytesMax = 256 << 20
+    package var downloadsMax = 20
 
-    public init() {}
+    package init() {}
 
-    public static let sections = [
+    package static let sections = [
         "browser":
             "Web pages in browsers (docs/jobs/browser.md). Without a browser on the machine, browser jobs are not served."
     ]
 
-    public static let settings: [Setting<BrowserSettings>] = [
+    package static let settings: [Setting<BrowserSettings>] = [
         .text(
             "browser.executable", \.pool.executable, example: "/usr/lib/chromium/chromium-headless-shell",
             "The path of Chromium. If not set, the worker looks for Debian's chromium-headless-shell or chromium."),

@@ -18,7 +18,7 @@ import RootedFiles
 /// ```
 ///
 /// A worker has one `BrowserSubsystem` with one pool. The first job starts the first browser.
-public struct BrowserSubsystem: Subsystem {
+package struct BrowserSubsystem: Subsystem {
     /// Nil if this instance only describes its job types.
     let access: BrowserAccess?
     private let settings: BrowserSettings
@@ -29,7 +29,7 @@ public struct BrowserSubsystem: Subsystem {
     ///   - threads: for reading and writing files. The caller closes them, after ``close()``.
     ///   - factory: where the metrics go.
     /// - Throws: `BrowserPoolError` for an invalid setting, or if the machine has no browser or no sandbox.
-    public init(
+    package init(
         _ settings: BrowserSettings = BrowserSettings(), roots: FileRoots, results: ResultFiles?, threads: FileThreads,
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(BrowserPoolError) {
@@ -40,29 +40,29 @@ public struct BrowserSubsystem: Subsystem {
     }
 
     /// Creates an instance that only describes its job types. This works even on machines without a browser. Its jobs fail.
-    public init(describing settings: BrowserSettings) {
+    package init(describing settings: BrowserSettings) {
         self.settings = settings
         access = nil
     }
 
     /// The job types of this subsystem.
-    public var definitions: [JobDefinition] { [visit, script] }
+    package var definitions: [JobDefinition] { [visit, script] }
 
     /// The current browsers and tabs.
-    public var status: BrowserPoolStatus { access?.pool.status ?? BrowserPoolStatus() }
+    package var status: BrowserPoolStatus { access?.pool.status ?? BrowserPoolStatus() }
 
     /// The number of tabs, because each job needs one.
-    public var slotLimit: Int? { settings.pool.tabsMax }
+    package var slotLimit: Int? { settings.pool.tabsMax }
 
     /// Warns if a page that breaks out of Chromium's sandbox could read the worker's memory. It could if browsers and worker run
     /// as the same user and the kernel has no Landlock.
-    public var notices: [String] {
+    package var notices: [String] {
         guard let access, access.pool.account == nil, ProcessIsolation.current == .none else { return [] }
         return [SubsystemNotice.sharedUser]
     }
 
     /// The resources in use, once a browser has been started.
-    public var resourceSummary: String? {
+    package var resourceSummary: String? {
         let pool = status
         guard pool.instances > 0 || pool.instanceCrashes > 0 else { return nil }
         let crashes = pool.tabCrashes + pool.instanceCrashes
@@ -73,7 +73,7 @@ public struct BrowserSubsystem: Subsystem {
     }
 
     /// Stops the browsers, and the jobs that use them.
-    public func close() async { await access?.pool.close() }
+    package func close() async { await access?.pool.close() }
 
     /// Extra time for waiting for a tab and for writing results, in addition to the job's own limit.
     private var margin: Duration { settings.leaseWait + .seconds(30) }

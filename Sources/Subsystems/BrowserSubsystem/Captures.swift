@@ -2,19 +2,19 @@ import FleetModel
 import RootedFiles
 
 /// The options of a screenshot.
-public struct ScreenshotOptions: Codable, Sendable, Hashable {
+package struct ScreenshotOptions: Codable, Sendable, Hashable {
     /// Whether to capture the whole page instead of the viewport. A page that is larger than ``heightMax`` is cut, and the output
     /// says so.
-    public var fullPage: Bool?
+    package var fullPage: Bool?
     /// The file, as `root:path`; when absent, a path derived from the job's key.
-    public var file: String?
+    package var file: String?
 
     enum CodingKeys: String, CodingKey {
         case file
         case fullPage = "full_page"
     }
 
-    public init(fullPage: Bool? = nil, file: String? = nil) { (self.fullPage, self.file) = (fullPage, file) }
+    package init(fullPage: Bool? = nil, file: String? = nil) { (self.fullPage, self.file) = (fullPage, file) }
 
     /// The maximum height and width in device pixels. Chromium cannot draw more in one piece.
     static let heightMax = 16_384
@@ -29,8 +29,8 @@ public struct ScreenshotOptions: Codable, Sendable, Hashable {
 }
 
 /// The options of a PDF.
-public struct PDFOptions: Codable, Sendable, Hashable {
-    public enum Paper: String, Codable, Sendable, CaseIterable {
+package struct PDFOptions: Codable, Sendable, Hashable {
+    package enum Paper: String, Codable, Sendable, CaseIterable {
         case a3, a4, a5, letter, legal
 
         /// In inches, in portrait format.
@@ -46,14 +46,14 @@ public struct PDFOptions: Codable, Sendable, Hashable {
     }
 
     /// `a4` when absent. A size in the page's own style sheet (`@page`) has priority.
-    public var paper: Paper?
-    public var landscape: Bool?
+    package var paper: Paper?
+    package var landscape: Bool?
     /// Whether to print background colours and images; true when absent.
-    public var background: Bool?
+    package var background: Bool?
     /// The file, as `root:path`; when absent, a path derived from the job's key.
-    public var file: String?
+    package var file: String?
 
-    public init(
+    package init(
         paper: Paper? = nil, landscape: Bool? = nil, background: Bool? = nil, file: String? = nil
     ) {
         (self.paper, self.landscape, self.background, self.file) = (paper, landscape, background, file)

@@ -122,20 +122,20 @@ struct PNGHeader {
 }
 
 /// A link of a page.
-public struct PageLink: Codable, Sendable, Hashable {
-    public let url: String
-    public let text: String
+package struct PageLink: Codable, Sendable, Hashable {
+    package let url: String
+    package let text: String
 }
 
 /// The load times of a page, in milliseconds from the start of the navigation (Navigation Timing).
-public struct PageTimings: Codable, Sendable, Hashable {
+package struct PageTimings: Codable, Sendable, Hashable {
     /// The first byte of the response.
-    public let response: Double
-    public let domContentLoaded: Double
+    package let response: Double
+    package let domContentLoaded: Double
     /// 0 if it has not finished loading.
-    public let load: Double
+    package let load: Double
     /// The size of the document and its headers, not counting other resources.
-    public let transferredBytes: Int
+    package let transferredBytes: Int
 
     enum CodingKeys: String, CodingKey {
         case response = "response_ms"

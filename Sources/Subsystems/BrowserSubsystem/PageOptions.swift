@@ -2,56 +2,56 @@ import FleetModel
 import FoundationEssentials
 
 /// The member `page` of both job types: how to request and show a page.
-public struct PageOptions: Codable, Sendable, Hashable {
-    public var viewport: Viewport?
+package struct PageOptions: Codable, Sendable, Hashable {
+    package var viewport: Viewport?
     /// Chromium's own when absent.
-    public var userAgent: String?
+    package var userAgent: String?
     /// A BCP 47 tag such as `de-DE`, for the Accept-Language header and for the page's scripts.
-    public var locale: String?
+    package var locale: String?
     /// A name of the time zone database, such as `Europe/Berlin`; the worker's when absent.
-    public var timezone: String?
+    package var timezone: String?
     /// Sent only to the origins of the URLs in the job's parameters.
-    public var headers: [String: String]?
-    public var cookies: [Cookie]?
+    package var headers: [String: String]?
+    package var cookies: [Cookie]?
     /// The answer to `alert`, `confirm` and `prompt`; `dismiss` when absent. "Leave this page?" is always accepted.
-    public var dialogs: DialogAnswer?
+    package var dialogs: DialogAnswer?
     /// What to do with downloads; `deny` when absent.
-    public var downloads: Downloads?
+    package var downloads: Downloads?
 
     enum CodingKeys: String, CodingKey {
         case viewport, locale, timezone, headers, cookies, dialogs, downloads
         case userAgent = "user_agent"
     }
 
-    public struct Viewport: Codable, Sendable, Hashable {
+    package struct Viewport: Codable, Sendable, Hashable {
         /// CSS pixels.
-        public var width: Int
-        public var height: Int
+        package var width: Int
+        package var height: Int
         /// Device pixels per CSS pixel, 0.1 to 4; 1 when absent.
-        public var scale: Double?
+        package var scale: Double?
         /// Whether to use a phone's layout, with touch.
-        public var mobile: Bool?
+        package var mobile: Bool?
 
-        public init(width: Int, height: Int, scale: Double? = nil, mobile: Bool? = nil) {
+        package init(width: Int, height: Int, scale: Double? = nil, mobile: Bool? = nil) {
             (self.width, self.height, self.scale, self.mobile) = (width, height, scale, mobile)
         }
 
-        public static let `default` = Viewport(width: 1_280, height: 720)
+        package static let `default` = Viewport(width: 1_280, height: 720)
         static let sideMax = 10_000
     }
 
-    public struct Cookie: Codable, Sendable, Hashable {
-        public var name: String
-        public var value: String
+    package struct Cookie: Codable, Sendable, Hashable {
+        package var name: String
+        package var value: String
         /// Where the cookie is sent: either a URL, or a domain with a path.
-        public var url: String?
-        public var domain: String?
-        public var path: String?
-        public var secure: Bool?
-        public var httpOnly: Bool?
-        public var sameSite: SameSite?
+        package var url: String?
+        package var domain: String?
+        package var path: String?
+        package var secure: Bool?
+        package var httpOnly: Bool?
+        package var sameSite: SameSite?
 
-        public enum SameSite: String, Codable, Sendable, CaseIterable {
+        package enum SameSite: String, Codable, Sendable, CaseIterable {
             case strict = "Strict"
             case lax = "Lax"
             case none = "None"
@@ -63,21 +63,21 @@ public struct PageOptions: Codable, Sendable, Hashable {
             case sameSite = "same_site"
         }
 
-        public init(name: String, value: String, url: String? = nil, domain: String? = nil, path: String? = nil) {
+        package init(name: String, value: String, url: String? = nil, domain: String? = nil, path: String? = nil) {
             (self.name, self.value, self.url, self.domain, self.path) = (name, value, url, domain, path)
         }
     }
 
-    public enum DialogAnswer: String, Codable, Sendable, CaseIterable { case accept, dismiss }
+    package enum DialogAnswer: String, Codable, Sendable, CaseIterable { case accept, dismiss }
 
-    public enum Downloads: String, Codable, Sendable, CaseIterable {
+    package enum Downloads: String, Codable, Sendable, CaseIterable {
         /// Downloads are blocked and counted.
         case deny
         /// Downloads are saved to files under a root. The output lists them.
         case save
     }
 
-    public init() {}
+    package init() {}
 
     static let headersMax = 100
     static let cookiesMax = 300

@@ -44,7 +44,7 @@ struct StepOutcome: Encodable, Sendable {
 }
 
 /// The output of `browser.script.v1`: an object with these members. Each entry of `steps` has `do`, `ms` and the step's result.
-public struct ScriptOutput: EncodedOutput {
+package struct ScriptOutput: EncodedOutput {
     var finalURL: String
     var title: String
     var report = PageReport()
@@ -63,7 +63,7 @@ public struct ScriptOutput: EncodedOutput {
             "duration_ms": .integer(), "steps": .array(of: StepOutcome.schema),
         ], required: ["final_url", "title", "report", "duration_ms", "steps"])
 
-    public func encode(to encoder: any Encoder) throws {
+    package func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(finalURL, forKey: .finalURL)
         try container.encode(title, forKey: .title)
@@ -71,7 +71,7 @@ public struct ScriptOutput: EncodedOutput {
         try container.encode(durationMilliseconds, forKey: .durationMilliseconds)
     }
 
-    public var json: String {
+    package var json: String {
         let steps = steps.map { Rendering.object($0, with: "value", $0.value) }
         return Rendering.object(self, with: "steps", "[\(steps.joined(separator: ","))]")
     }

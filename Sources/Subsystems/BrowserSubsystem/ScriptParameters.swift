@@ -1,26 +1,26 @@
 import FleetModel
 
 /// The parameters of `browser.script.v1`.
-public struct ScriptParameters: JobParameters {
-    public static let type: JobType = "browser.script.v1"
-    public static let outputSchema = ScriptOutput.schema
+package struct ScriptParameters: JobParameters {
+    package static let type: JobType = "browser.script.v1"
+    package static let outputSchema = ScriptOutput.schema
 
     /// What to do if an attempt is interrupted or fails.
-    public enum Retry: String, Codable, Sendable, CaseIterable {
+    package enum Retry: String, Codable, Sendable, CaseIterable {
         /// Once a step that can have an effect has started, the script is not repeated. An operator decides.
         case never
         /// The script is repeated from the first step.
         case always
     }
 
-    public var steps: [ScriptStep]
+    package var steps: [ScriptStep]
     /// `never` when absent. Scripts without steps that can have an effect are always repeated.
-    public var retry: Retry?
+    package var retry: Retry?
     /// For the whole script, 1 to 1,200,000; 60,000 when absent.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
     /// For each step without its own `timeout_ms`; 10,000 when absent.
-    public var stepTimeoutMilliseconds: Int?
-    public var page: PageOptions?
+    package var stepTimeoutMilliseconds: Int?
+    package var page: PageOptions?
 
     enum CodingKeys: String, CodingKey {
         case steps, retry, page
@@ -28,12 +28,12 @@ public struct ScriptParameters: JobParameters {
         case stepTimeoutMilliseconds = "step_timeout_ms"
     }
 
-    public static let timeoutMillisecondsDefault = 60_000
-    public static let timeoutMillisecondsMax = 1_200_000
-    public static let stepTimeoutMillisecondsDefault = 10_000
+    package static let timeoutMillisecondsDefault = 60_000
+    package static let timeoutMillisecondsMax = 1_200_000
+    package static let stepTimeoutMillisecondsDefault = 10_000
     static let stepsMax = 200
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "steps": .array(of: ScriptStep.schema, description: "1 to \(stepsMax) steps, run in order"),
             "retry": .string(
@@ -50,7 +50,7 @@ public struct ScriptParameters: JobParameters {
             "page": PageOptions.schema,
         ], required: ["steps"])
 
-    public init(
+    package init(
         _ steps: [ScriptStep], retry: Retry? = nil, timeoutMilliseconds: Int? = nil,
         stepTimeoutMilliseconds: Int? = nil, page: PageOptions? = nil
     ) {
@@ -61,7 +61,7 @@ public struct ScriptParameters: JobParameters {
         self.page = page
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         guard (1...Self.stepsMax).contains(steps.count) else {
             throw InvalidParameters("'steps' must have 1 to \(Self.stepsMax) members, but has \(steps.count)")
         }
@@ -84,5 +84,5 @@ public struct ScriptParameters: JobParameters {
     }
 
     /// Whether the script can be repeated after an interruption at any step.
-    public var isRepeatable: Bool { retry == .always || !steps.contains { $0.action.mayHaveEffect } }
+    package var isRepeatable: Bool { retry == .always || !steps.contains { $0.action.mayHaveEffect } }
 }

@@ -1,8 +1,8 @@
 import FleetModel
 
 /// One step of a script: `{"do": "click", "selector": "#send"}`.
-public struct ScriptStep: Codable, Sendable, Hashable {
-    public enum Action: Sendable, Hashable {
+package struct ScriptStep: Codable, Sendable, Hashable {
+    package enum Action: Sendable, Hashable {
         /// Opens a page.
         case goto(url: String, until: VisitParameters.WaitCondition, selector: String?)
         /// Clicks the middle of the element; `count` 2 is a double click.
@@ -24,12 +24,12 @@ public struct ScriptStep: Codable, Sendable, Hashable {
         case upload(selector: String, files: [String])
     }
 
-    public enum Scroll: Sendable, Hashable {
+    package enum Scroll: Sendable, Hashable {
         case to(selector: String)
         case by(x: Int, y: Int)
     }
 
-    public enum Wait: Sendable, Hashable {
+    package enum Wait: Sendable, Hashable {
         case selector(String, ElementState)
         /// Until the page shows this text.
         case text(String)
@@ -37,7 +37,7 @@ public struct ScriptStep: Codable, Sendable, Hashable {
     }
 
     /// The state of an element to wait for.
-    public enum ElementState: String, Codable, Sendable, CaseIterable {
+    package enum ElementState: String, Codable, Sendable, CaseIterable {
         /// It has a size and is not hidden.
         case visible
         /// It is in the document.
@@ -46,13 +46,13 @@ public struct ScriptStep: Codable, Sendable, Hashable {
         case hidden
     }
 
-    public var action: Action
+    package var action: Action
     /// A CSS selector of the `<iframe>` in which the step runs; the page itself when absent.
-    public var frame: String?
+    package var frame: String?
     /// `step_timeout_ms` of the script when absent.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
 
-    public init(_ action: Action, frame: String? = nil, timeoutMilliseconds: Int? = nil) {
+    package init(_ action: Action, frame: String? = nil, timeoutMilliseconds: Int? = nil) {
         self.action = action
         self.frame = frame
         self.timeoutMilliseconds = timeoutMilliseconds

@@ -55,7 +55,7 @@ extension ScriptStep {
         "files": .array(of: .string(), description: "upload: files under a root, such as data:in/report.csv"),
     ]
 
-    public init(from decoder: any Decoder) throws {
+    package init(from decoder: any Decoder) throws {
         let container = try decoder.container(keyedBy: CodingKeys.self)
         func text(_ key: CodingKeys) throws -> String { try container.decode(String.self, forKey: key) }
         func maybe(_ key: CodingKeys) throws -> String? { try container.decodeIfPresent(String.self, forKey: key) }
@@ -112,7 +112,7 @@ extension ScriptStep {
         }
     }
 
-    public func encode(to encoder: any Encoder) throws {
+    package func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(action.kind, forKey: .kind)
         try container.encodeIfPresent(frame, forKey: .frame)

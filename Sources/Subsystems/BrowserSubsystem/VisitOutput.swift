@@ -3,42 +3,42 @@ import FoundationEssentials
 import RootedFiles
 
 /// Text from a page. It is in `text`, or in a file if it is too long.
-public struct PageText: Codable, Sendable, Hashable {
-    public let text: String?
-    public let bytes: Int
-    public let file: FileReference?
+package struct PageText: Codable, Sendable, Hashable {
+    package let text: String?
+    package let bytes: Int
+    package let file: FileReference?
 
     init(_ text: String) { (self.text, bytes, file) = (text, text.utf8.count, nil) }
     init(_ file: FileReference) { (text, bytes, self.file) = (nil, Int(file.bytes), file) }
 }
 
 /// A screenshot that was taken.
-public struct PagePicture: Codable, Sendable, Hashable {
-    public let file: FileReference
+package struct PagePicture: Codable, Sendable, Hashable {
+    package let file: FileReference
     /// Device pixels.
-    public let width: Int
-    public let height: Int
+    package let width: Int
+    package let height: Int
     /// Whether the page is larger than the screenshot.
-    public let cut: Bool
+    package let cut: Bool
 }
 
 /// The output of `browser.visit.v1`.
-public struct VisitOutput: EncodedOutput {
-    public var finalURL: String
+package struct VisitOutput: EncodedOutput {
+    package var finalURL: String
     /// The HTTP status; nil if there is none.
-    public var status: Int?
-    public var title: String
-    public var text: PageText?
-    public var html: PageText?
-    public var links: [PageLink]?
-    public var linksTotal: Int?
-    public var timings: PageTimings?
-    public var screenshot: PagePicture?
-    public var pdf: FileReference?
+    package var status: Int?
+    package var title: String
+    package var text: PageText?
+    package var html: PageText?
+    package var links: [PageLink]?
+    package var linksTotal: Int?
+    package var timings: PageTimings?
+    package var screenshot: PagePicture?
+    package var pdf: FileReference?
     /// The value of the expression, as JSON.
-    public var value: String?
-    public var report = PageReport()
-    public var durationMilliseconds: Int64 = 0
+    package var value: String?
+    package var report = PageReport()
+    package var durationMilliseconds: Int64 = 0
 
     enum CodingKeys: String, CodingKey {
         case status, title, text, html, links, timings, screenshot, pdf, report
@@ -57,7 +57,7 @@ public struct VisitOutput: EncodedOutput {
             "duration_ms": .integer(),
         ], required: ["final_url", "title", "report", "duration_ms"])
 
-    public func encode(to encoder: any Encoder) throws {
+    package func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encode(finalURL, forKey: .finalURL)
         try container.encodeIfPresent(status, forKey: .status)
@@ -73,7 +73,7 @@ public struct VisitOutput: EncodedOutput {
         try container.encode(durationMilliseconds, forKey: .durationMilliseconds)
     }
 
-    public var json: String { Rendering.object(self, with: "value", value) }
+    package var json: String { Rendering.object(self, with: "value", value) }
 }
 
 /// Builds outputs that contain JSON which must not be changed.

@@ -1,12 +1,12 @@
 import FleetModel
 
 /// The parameters of `browser.visit.v1`.
-public struct VisitParameters: JobParameters {
-    public static let type: JobType = "browser.visit.v1"
-    public static let outputSchema = VisitOutput.schema
+package struct VisitParameters: JobParameters {
+    package static let type: JobType = "browser.visit.v1"
+    package static let outputSchema = VisitOutput.schema
 
     /// When a page counts as loaded.
-    public enum WaitCondition: String, Codable, Sendable, CaseIterable {
+    package enum WaitCondition: String, Codable, Sendable, CaseIterable {
         /// The document has been fully read. Images and frames can still be loading.
         case domContentLoaded = "domcontentloaded"
         /// The document's resources have been loaded too.
@@ -21,7 +21,7 @@ public struct VisitParameters: JobParameters {
     }
 
     /// What the output can have in addition to title, status and final URL.
-    public enum Want: String, Codable, Sendable, CaseIterable {
+    package enum Want: String, Codable, Sendable, CaseIterable {
         /// The visible text (`innerText`).
         case text
         /// The current document, not the one that the server sent.
@@ -32,21 +32,21 @@ public struct VisitParameters: JobParameters {
         case consoleErrors = "console_errors"
     }
 
-    public var url: String
+    package var url: String
     /// `load` when absent, or `selector` if there is one.
-    public var waitUntil: WaitCondition?
+    package var waitUntil: WaitCondition?
     /// A CSS selector.
-    public var selector: String?
+    package var selector: String?
     /// For the whole visit, 1 to 240,000; 30,000 when absent.
-    public var timeoutMilliseconds: Int?
-    public var want: [Want]?
+    package var timeoutMilliseconds: Int?
+    package var want: [Want]?
     /// JavaScript, evaluated in the page; a promise is awaited.
-    public var evaluate: String?
-    public var screenshot: ScreenshotOptions?
-    public var pdf: PDFOptions?
+    package var evaluate: String?
+    package var screenshot: ScreenshotOptions?
+    package var pdf: PDFOptions?
     /// Whether a status of 400 or higher fails the job; false when absent.
-    public var failOnStatus: Bool?
-    public var page: PageOptions?
+    package var failOnStatus: Bool?
+    package var page: PageOptions?
 
     enum CodingKeys: String, CodingKey {
         case url, selector, want, evaluate, screenshot, pdf, page
@@ -55,10 +55,10 @@ public struct VisitParameters: JobParameters {
         case failOnStatus = "fail_on_status"
     }
 
-    public static let timeoutMillisecondsDefault = 30_000
-    public static let timeoutMillisecondsMax = 240_000
+    package static let timeoutMillisecondsDefault = 30_000
+    package static let timeoutMillisecondsMax = 240_000
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "url": .string(description: "http:// or https://", format: "uri", lengthMax: PageURL.bytesMax),
             "wait_until": .string(
@@ -82,7 +82,7 @@ public struct VisitParameters: JobParameters {
             "page": PageOptions.schema,
         ], required: ["url"])
 
-    public init(
+    package init(
         url: String, waitUntil: WaitCondition? = nil, selector: String? = nil, timeoutMilliseconds: Int? = nil,
         want: [Want]? = nil, evaluate: String? = nil, screenshot: ScreenshotOptions? = nil, pdf: PDFOptions? = nil,
         failOnStatus: Bool? = nil, page: PageOptions? = nil
@@ -99,7 +99,7 @@ public struct VisitParameters: JobParameters {
         self.page = page
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try PageURL.check(url, "url")
         try PageScript.check(selector: selector, "selector")
         if waitUntil == .selector, selector == nil {

@@ -2,26 +2,26 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.append.v1`.
-public struct AppendParameters: FileJob {
-    public static let type: JobType = "file.append.v1"
-    public static let outputSchema = JSONSchema.inferred(from: AppendOutput.self)
+package struct AppendParameters: FileJob {
+    package static let type: JobType = "file.append.v1"
+    package static let outputSchema = JSONSchema.inferred(from: AppendOutput.self)
     static let summary = "appends to a file, once per key"
 
-    public var path: String
-    public var content: String?
-    public var contentBase64: String?
+    package var path: String
+    package var content: String?
+    package var contentBase64: String?
     /// Whether to create a missing file; true when absent.
-    public var create: Bool?
-    public var mode: String?
-    public var parents: Bool?
-    public var exclusive: Bool?
+    package var create: Bool?
+    package var mode: String?
+    package var parents: Bool?
+    package var exclusive: Bool?
 
     enum CodingKeys: String, CodingKey {
         case path, content, create, mode, parents, exclusive
         case contentBase64 = "content_base64"
     }
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         FileContent.schemas.merging([
             "path": FileParameters.pathSchema,
             "create": .boolean(description: "create a missing file; true when absent"),
@@ -29,7 +29,7 @@ public struct AppendParameters: FileJob {
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ]) { $1 }, required: ["path"])
 
-    public init(
+    package init(
         path: String, content: String? = nil, contentBase64: String? = nil, create: Bool? = nil, mode: String? = nil,
         parents: Bool? = nil, exclusive: Bool? = nil
     ) {
@@ -42,7 +42,7 @@ public struct AppendParameters: FileJob {
         self.exclusive = exclusive
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         guard try !FileContent.bytes(content, contentBase64).isEmpty else {
             throw InvalidParameters("there is no content to append; give at least one byte")
@@ -52,16 +52,16 @@ public struct AppendParameters: FileJob {
 }
 
 /// The output of `file.append.v1`.
-public struct AppendOutput: Codable, Sendable {
-    public let path: String
+package struct AppendOutput: Codable, Sendable {
+    package let path: String
     /// Where the appended bytes begin.
-    public let offset: Int64
+    package let offset: Int64
     /// Bytes appended.
-    public let length: Int
+    package let length: Int
     /// The size of the file after appending.
-    public let bytes: Int64
+    package let bytes: Int64
     /// Whether an earlier attempt of this job had already appended them.
-    public let repeated: Bool
+    package let repeated: Bool
 }
 
 extension AppendParameters {

@@ -2,26 +2,26 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.copy.v1`.
-public struct CopyParameters: FileJob {
-    public static let type: JobType = "file.copy.v1"
-    public static let outputSchema = JSONSchema.inferred(from: CopyOutput.self)
+package struct CopyParameters: FileJob {
+    package static let type: JobType = "file.copy.v1"
+    package static let outputSchema = JSONSchema.inferred(from: CopyOutput.self)
     static let summary = "copies a file; the copy appears complete or not at all"
 
-    public var from: String
-    public var to: String
-    public var when: AtomicFile.Placement?
-    public var mode: String?
-    public var parents: Bool?
-    public var exclusive: Bool?
+    package var from: String
+    package var to: String
+    package var when: AtomicFile.Placement?
+    package var mode: String?
+    package var parents: Bool?
+    package var exclusive: Bool?
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
             "mode": FileParameters.modeSchema, "parents": FileParameters.parentsSchema,
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"])
 
-    public init(
+    package init(
         from: String, to: String, when: AtomicFile.Placement? = nil, mode: String? = nil, parents: Bool? = nil,
         exclusive: Bool? = nil
     ) {
@@ -33,7 +33,7 @@ public struct CopyParameters: FileJob {
         self.exclusive = exclusive
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
             throw InvalidParameters("'from' and 'to' are the same file")
         }
@@ -42,12 +42,12 @@ public struct CopyParameters: FileJob {
 }
 
 /// The output of `file.copy.v1`.
-public struct CopyOutput: Codable, Sendable {
-    public let from: String
-    public let to: String
-    public let bytes: Int64
+package struct CopyOutput: Codable, Sendable {
+    package let from: String
+    package let to: String
+    package let bytes: Int64
     /// Whether an earlier attempt of this job had already copied it.
-    public let repeated: Bool
+    package let repeated: Bool
 }
 
 extension CopyParameters {

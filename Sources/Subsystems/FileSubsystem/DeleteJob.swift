@@ -2,23 +2,23 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.delete.v1`.
-public struct DeleteParameters: FileJob {
-    public static let type: JobType = "file.delete.v1"
-    public static let outputSchema = JSONSchema.inferred(from: DeleteOutput.self)
+package struct DeleteParameters: FileJob {
+    package static let type: JobType = "file.delete.v1"
+    package static let outputSchema = JSONSchema.inferred(from: DeleteOutput.self)
     static let summary = "deletes a file or a directory"
 
     /// What happens if the path does not exist.
-    public enum Missing: String, Sendable, Codable, CaseIterable {
+    package enum Missing: String, Sendable, Codable, CaseIterable {
         case done, error
     }
 
-    public var path: String
+    package var path: String
     /// Whether to delete a directory with its contents. An empty directory is always deleted.
-    public var recursive: Bool?
-    public var missing: Missing?
-    public var exclusive: Bool?
+    package var recursive: Bool?
+    package var missing: Missing?
+    package var exclusive: Bool?
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "recursive": .boolean(description: "delete a directory with its contents; false when absent"),
@@ -29,21 +29,21 @@ public struct DeleteParameters: FileJob {
             "exclusive": FileParameters.exclusiveSchema,
         ], required: ["path"])
 
-    public init(path: String, recursive: Bool? = nil, missing: Missing? = nil, exclusive: Bool? = nil) {
+    package init(path: String, recursive: Bool? = nil, missing: Missing? = nil, exclusive: Bool? = nil) {
         self.path = path
         self.recursive = recursive
         self.missing = missing
         self.exclusive = exclusive
     }
 
-    public func validate() throws(InvalidParameters) { try FileParameters.path(path, "path") }
+    package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path") }
 }
 
 /// The output of `file.delete.v1`.
-public struct DeleteOutput: Codable, Sendable {
-    public let path: String
+package struct DeleteOutput: Codable, Sendable {
+    package let path: String
     /// How many files and directories were deleted; 0 if the path did not exist.
-    public let removed: Int
+    package let removed: Int
 }
 
 extension DeleteParameters {

@@ -2,37 +2,37 @@ import FleetModel
 import RootedFiles
 
 /// The settings `file.…`.
-public struct FileSettings: SettingGroup {
+package struct FileSettings: SettingGroup {
     /// Without any, every job fails with `file.unknown-root`.
-    public var roots: [FileRoot] = []
-    public var followsSymlinks = false
-    public var allowsHardLinks = false
+    package var roots: [FileRoot] = []
+    package var followsSymlinks = false
+    package var allowsHardLinks = false
     /// These threads mostly wait for the disk, so there can be more of them than cores.
-    public var threads = 8
-    public var parseThreads = 2
+    package var threads = 8
+    package var parseThreads = 2
     /// How many steps can wait for a file thread, and how many for a parse thread.
-    public var queueMax = 10_000
-    public var readBytesMax = 256 << 10
-    public var fileBytesMax: Int64 = 64 << 30
-    public var documentBytesMax: Int64 = 16 << 30
-    public var selectionBytesMax = 256 << 10
-    public var documentDepthMax = 128
+    package var queueMax = 10_000
+    package var readBytesMax = 256 << 10
+    package var fileBytesMax: Int64 = 64 << 30
+    package var documentBytesMax: Int64 = 16 << 30
+    package var selectionBytesMax = 256 << 10
+    package var documentDepthMax = 128
     /// The memory limit of the XML parser, for names and for one tag.
-    public var xmlParserBytesMax = 8 << 20
-    public var entriesMax = 1_000
-    public var entriesExaminedMax = 100_000
-    public var depthMax = 32
-    public var syncs = true
+    package var xmlParserBytesMax = 8 << 20
+    package var entriesMax = 1_000
+    package var entriesExaminedMax = 100_000
+    package var depthMax = 32
+    package var syncs = true
     /// How many jobs the append journal of a file remembers.
     var appendEntriesMax = 4_096
     /// How many names of a directory a listing keeps in memory. A larger directory is read several times.
     var namesHeldMax = 4_096
 
-    public init() {}
+    package init() {}
 
-    public static let sections = ["file": "Files (docs/jobs/file.md). Without roots, file jobs are not served."]
+    package static let sections = ["file": "Files (docs/jobs/file.md). Without roots, file jobs are not served."]
 
-    public static let settings: [Setting<FileSettings>] = [
+    package static let settings: [Setting<FileSettings>] = [
         .value(
             "file.roots", \.roots, .list, example: #"[data=/srv/data, "templates=/srv/templates:ro"]"#,
             "Directories that jobs can use, as NAME=DIRECTORY. Add :ro to make one read-only."

@@ -16,12 +16,12 @@ import RootedFiles
 /// Every job is idempotent. A new file appears by one rename, after `confirmClaim` has checked that this attempt still owns the
 /// job. An extended attribute of the file names the job that wrote it. Append jobs use a journal. `docs/jobs/file.md`
 /// describes the parameters and output of each type.
-public struct FileSubsystem: Subsystem {
+package struct FileSubsystem: Subsystem {
     let access: FileAccess
 
     /// - Parameter metrics: where its metrics go.
     /// - Throws: if a root is missing or named twice.
-    public init(
+    package init(
         _ settings: FileSettings, metrics: any MetricsFactory = MetricsSystem.factory
     ) throws(FileError) {
         access = FileAccess(
@@ -35,11 +35,11 @@ public struct FileSubsystem: Subsystem {
     }
 
     /// For other subsystems, which write large results to files under the same roots.
-    public var roots: FileRoots { access.roots }
-    public var threads: FileThreads { access.threads }
+    package var roots: FileRoots { access.roots }
+    package var threads: FileThreads { access.threads }
 
     /// The job types of this subsystem.
-    public var definitions: [JobDefinition] {
+    package var definitions: [JobDefinition] {
         [
             access.definition(ReadParameters.self), access.definition(WriteParameters.self),
             access.definition(AppendParameters.self), access.definition(CopyParameters.self),
@@ -51,7 +51,7 @@ public struct FileSubsystem: Subsystem {
     }
 
     /// Finishes the running steps and stops the threads.
-    public func close() async {
+    package func close() async {
         await access.threads.close()
         await access.parseThreads.close()
     }

@@ -2,18 +2,18 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.hash.v1`.
-public struct HashParameters: FileJob {
-    public static let type: JobType = "file.hash.v1"
-    public static let outputSchema = JSONSchema.inferred(from: HashOutput.self)
+package struct HashParameters: FileJob {
+    package static let type: JobType = "file.hash.v1"
+    package static let outputSchema = JSONSchema.inferred(from: HashOutput.self)
     static let summary = "computes the checksum of a file"
 
-    public var path: String
+    package var path: String
     /// `sha256` when absent.
-    public var algorithm: FileDigest.Algorithm?
+    package var algorithm: FileDigest.Algorithm?
     /// The expected checksum, in hexadecimal digits. The job fails if the file has another one.
-    public var expected: String?
+    package var expected: String?
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "algorithm": .string(
@@ -22,13 +22,13 @@ public struct HashParameters: FileJob {
             "expected": .string(description: "hexadecimal digits; the job fails if the file has another checksum"),
         ], required: ["path"])
 
-    public init(path: String, algorithm: FileDigest.Algorithm? = nil, expected: String? = nil) {
+    package init(path: String, algorithm: FileDigest.Algorithm? = nil, expected: String? = nil) {
         self.path = path
         self.algorithm = algorithm
         self.expected = expected
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         if let expected {
             let digits = (algorithm ?? .sha256).digits
@@ -40,12 +40,12 @@ public struct HashParameters: FileJob {
 }
 
 /// The output of `file.hash.v1`.
-public struct HashOutput: Codable, Sendable {
-    public let path: String
-    public let algorithm: FileDigest.Algorithm
+package struct HashOutput: Codable, Sendable {
+    package let path: String
+    package let algorithm: FileDigest.Algorithm
     /// Lower-case hexadecimal digits.
-    public let digest: String
-    public let bytes: Int64
+    package let digest: String
+    package let bytes: Int64
 }
 
 extension HashParameters {

@@ -2,26 +2,26 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.list.v1`.
-public struct ListParameters: FileJob {
-    public static let type: JobType = "file.list.v1"
-    public static let outputSchema = JSONSchema.inferred(from: ListOutput.self)
+package struct ListParameters: FileJob {
+    package static let type: JobType = "file.list.v1"
+    package static let outputSchema = JSONSchema.inferred(from: ListOutput.self)
     static let summary = "lists a directory, by pattern and depth, in pages"
 
-    public var path: String
+    package var path: String
     /// A pattern for names or paths; see ``Glob``.
-    public var glob: String?
+    package var glob: String?
     /// How many levels to list. 1, when absent, lists the directory's own entries; 2 also those of its subdirectories.
-    public var depth: Int?
+    package var depth: Int?
     /// The kinds of entries to return; all when absent.
-    public var types: [FileStatus.Kind]?
+    package var types: [FileStatus.Kind]?
     /// The page size. The setting `file.entries` (1,000 by default) is both its default and its maximum.
-    public var limit: Int?
+    package var limit: Int?
     /// `next_cursor` of the previous page.
-    public var cursor: String?
+    package var cursor: String?
 
     static let depthMax = 128
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "glob": .string(
@@ -37,7 +37,7 @@ public struct ListParameters: FileJob {
             "cursor": .string(description: "next_cursor of the previous page", lengthMax: RootedPath.bytesMax),
         ], required: ["path"])
 
-    public init(
+    package init(
         path: String, glob: String? = nil, depth: Int? = nil, types: [FileStatus.Kind]? = nil, limit: Int? = nil,
         cursor: String? = nil
     ) {
@@ -49,7 +49,7 @@ public struct ListParameters: FileJob {
         self.cursor = cursor
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         let path = try FileParameters.path(path, "path", mayBeRoot: true)
         if let glob, Glob(glob) == nil {
             throw InvalidParameters(
@@ -66,15 +66,15 @@ public struct ListParameters: FileJob {
 }
 
 /// The output of `file.list.v1`.
-public struct ListOutput: Codable, Sendable {
-    public struct Entry: Codable, Sendable {
-        public let path: String
-        public let type: FileStatus.Kind
-        public let bytes: Int64
+package struct ListOutput: Codable, Sendable {
+    package struct Entry: Codable, Sendable {
+        package let path: String
+        package let type: FileStatus.Kind
+        package let bytes: Int64
         /// Milliseconds since 1970.
-        public let modifiedMilliseconds: Int64
+        package let modifiedMilliseconds: Int64
         /// Permissions in octal.
-        public let mode: String
+        package let mode: String
 
         enum CodingKeys: String, CodingKey {
             case path, type, bytes, mode
@@ -82,12 +82,12 @@ public struct ListOutput: Codable, Sendable {
         }
     }
 
-    public let path: String
+    package let path: String
     /// Sorted by the bytes of their names; a directory comes before its entries.
-    public let entries: [Entry]
+    package let entries: [Entry]
     /// Pass this as `cursor` to get the next page; absent on the last page. Entries that exist the whole time are listed once.
     /// Entries that are created or deleted between two pages can be missing.
-    public let nextCursor: String?
+    package let nextCursor: String?
 
     enum CodingKeys: String, CodingKey {
         case path, entries

@@ -2,24 +2,24 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.move.v1`.
-public struct MoveParameters: FileJob {
-    public static let type: JobType = "file.move.v1"
-    public static let outputSchema = JSONSchema.inferred(from: MoveOutput.self)
+package struct MoveParameters: FileJob {
+    package static let type: JobType = "file.move.v1"
+    package static let outputSchema = JSONSchema.inferred(from: MoveOutput.self)
     static let summary = "moves or renames a file"
 
-    public var from: String
-    public var to: String
-    public var when: AtomicFile.Placement?
-    public var parents: Bool?
-    public var exclusive: Bool?
+    package var from: String
+    package var to: String
+    package var when: AtomicFile.Placement?
+    package var parents: Bool?
+    package var exclusive: Bool?
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ], required: ["from", "to"])
 
-    public init(
+    package init(
         from: String, to: String, when: AtomicFile.Placement? = nil, parents: Bool? = nil, exclusive: Bool? = nil
     ) {
         self.from = from
@@ -29,7 +29,7 @@ public struct MoveParameters: FileJob {
         self.exclusive = exclusive
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         if try FileParameters.path(from, "from") == FileParameters.path(to, "to") {
             throw InvalidParameters("'from' and 'to' are the same file")
         }
@@ -37,14 +37,14 @@ public struct MoveParameters: FileJob {
 }
 
 /// The output of `file.move.v1`.
-public struct MoveOutput: Codable, Sendable {
-    public let from: String
-    public let to: String
-    public let bytes: Int64
+package struct MoveOutput: Codable, Sendable {
+    package let from: String
+    package let to: String
+    package let bytes: Int64
     /// Whether the file was copied and the source deleted, because they are on different file systems.
-    public let copied: Bool
+    package let copied: Bool
     /// Whether an earlier attempt of this job had already moved it.
-    public let repeated: Bool
+    package let repeated: Bool
 }
 
 extension MoveParameters {

@@ -2,35 +2,35 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.parse-json.v1`.
-public struct ParseJSONParameters: FileJob {
-    public static let type: JobType = "file.parse-json.v1"
-    public static let outputSchema = ParseJSONOutput.schema
+package struct ParseJSONParameters: FileJob {
+    package static let type: JobType = "file.parse-json.v1"
+    package static let outputSchema = ParseJSONOutput.schema
     static let summary = "reads the value at a JSON pointer from a JSON document, or from each line of NDJSON"
 
-    public enum Format: String, Sendable, Codable, CaseIterable {
+    package enum Format: String, Sendable, Codable, CaseIterable {
         case json, ndjson
     }
 
-    public var path: String
+    package var path: String
     /// RFC 6901; the whole document when absent.
-    public var pointer: String?
+    package var pointer: String?
     /// `json` when absent.
-    public var format: Format?
+    package var format: Format?
     /// Whether to check the rest of the document after the value was found.
-    public var whole: Bool?
+    package var whole: Bool?
     /// For NDJSON: where to start, in bytes; it must be the start of a line.
-    public var offset: Int64?
+    package var offset: Int64?
     /// For NDJSON: maximum number of values.
-    public var limit: Int?
+    package var limit: Int?
     /// For NDJSON: whether to count and skip lines that are not valid JSON.
-    public var skipMalformed: Bool?
+    package var skipMalformed: Bool?
 
     enum CodingKeys: String, CodingKey {
         case path, pointer, format, whole, offset, limit
         case skipMalformed = "skip_malformed"
     }
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "pointer": .string(description: "RFC 6901, such as /packages/0/name; the whole document when absent"),
@@ -44,7 +44,7 @@ public struct ParseJSONParameters: FileJob {
                 description: "ndjson: count and skip lines that are not valid JSON; false when absent"),
         ], required: ["path"])
 
-    public init(
+    package init(
         path: String, pointer: String? = nil, format: Format? = nil, whole: Bool? = nil, offset: Int64? = nil,
         limit: Int? = nil, skipMalformed: Bool? = nil
     ) {
@@ -57,7 +57,7 @@ public struct ParseJSONParameters: FileJob {
         self.skipMalformed = skipMalformed
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         do throws(DocumentError) {
             _ = try JSONPointer(pointer ?? "")
@@ -76,8 +76,8 @@ public struct ParseJSONParameters: FileJob {
 }
 
 /// The output of `file.parse-json.v1`. It is rendered as JSON text, so that values are exactly as in the document.
-public struct ParseJSONOutput: EncodedOutput {
-    public let json: String
+package struct ParseJSONOutput: EncodedOutput {
+    package let json: String
 
     static let schema = JSONSchema.object(
         [
@@ -116,7 +116,7 @@ public struct ParseJSONOutput: EncodedOutput {
         json = text.text
     }
 
-    public func encode(to encoder: any Encoder) throws {
+    package func encode(to encoder: any Encoder) throws {
         var container = encoder.singleValueContainer()
         try container.encode(json)
     }

@@ -2,24 +2,24 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.parse-xml.v1`.
-public struct ParseXMLParameters: FileJob {
-    public static let type: JobType = "file.parse-xml.v1"
-    public static let outputSchema = JSONSchema.inferred(from: ParseXMLOutput.self)
+package struct ParseXMLParameters: FileJob {
+    package static let type: JobType = "file.parse-xml.v1"
+    package static let outputSchema = JSONSchema.inferred(from: ParseXMLOutput.self)
     static let summary = "finds what an XPath matches in an XML document"
 
-    public var path: String
+    package var path: String
     /// ``XPath`` describes the supported subset.
-    public var xpath: String
+    package var xpath: String
     /// Maximum number of findings.
-    public var limit: Int?
+    package var limit: Int?
     /// How many matches to skip; 0 when absent.
-    public var skip: Int?
+    package var skip: Int?
     /// Whether to return elements as markup too.
-    public var markup: Bool?
+    package var markup: Bool?
     /// Whether to read to the end of the document, to check it and to count all matches.
-    public var whole: Bool?
+    package var whole: Bool?
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "xpath": .string(
@@ -31,7 +31,7 @@ public struct ParseXMLParameters: FileJob {
                 description: "read the whole document, to check it and count all matches; false when absent"),
         ], required: ["path", "xpath"])
 
-    public init(
+    package init(
         path: String, xpath: String, limit: Int? = nil, skip: Int? = nil, markup: Bool? = nil, whole: Bool? = nil
     ) {
         self.path = path
@@ -42,7 +42,7 @@ public struct ParseXMLParameters: FileJob {
         self.whole = whole
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         do throws(DocumentError) {
             _ = try XPath(xpath)
@@ -55,24 +55,24 @@ public struct ParseXMLParameters: FileJob {
 }
 
 /// The output of `file.parse-xml.v1`.
-public struct ParseXMLOutput: Codable, Sendable {
-    public struct Finding: Codable, Sendable {
+package struct ParseXMLOutput: Codable, Sendable {
+    package struct Finding: Codable, Sendable {
         /// The element's name, or `@` and the attribute's name.
-        public let name: String
+        package let name: String
         /// The attribute's value, the text of the element and its descendants, or one text node.
-        public let text: String
-        public let attributes: [String: String]?
-        public let xml: String?
+        package let text: String
+        package let attributes: [String: String]?
+        package let xml: String?
     }
 
-    public let path: String
+    package let path: String
     /// In document order.
-    public let findings: [Finding]
+    package let findings: [Finding]
     /// Matches in the part of the document that was read. That is all of it if `whole` was set or `more` is false.
-    public let matches: Int
+    package let matches: Int
     /// Whether there can be more matches; get them with `skip`.
-    public let more: Bool
-    public let bytesRead: Int64
+    package let more: Bool
+    package let bytesRead: Int64
 
     enum CodingKeys: String, CodingKey {
         case path, findings, matches, more

@@ -3,22 +3,22 @@ import FoundationEssentials
 import RootedFiles
 
 /// The parameters of `file.read.v1`.
-public struct ReadParameters: FileJob {
-    public static let type: JobType = "file.read.v1"
-    public static let outputSchema = JSONSchema.inferred(from: ReadOutput.self)
+package struct ReadParameters: FileJob {
+    package static let type: JobType = "file.read.v1"
+    package static let outputSchema = JSONSchema.inferred(from: ReadOutput.self)
     static let summary = "reads a file, or a part of it, as text or in Base64"
 
-    public var path: String
+    package var path: String
     /// Where to start, in bytes; 0 when absent.
-    public var offset: Int64?
+    package var offset: Int64?
     /// Maximum number of bytes; when absent, the limit for results (`file.read_bytes`).
-    public var length: Int?
+    package var length: Int?
     /// `auto`, the name of an encoding, or `base64`; `auto` when absent.
-    public var encoding: String?
+    package var encoding: String?
 
     static let encodings = ["auto", "base64"] + TextEncoding.allCases.map(\.rawValue)
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "path": FileParameters.pathSchema,
             "offset": .integer(description: "where to start, in bytes; 0 when absent", min: 0),
@@ -27,14 +27,14 @@ public struct ReadParameters: FileJob {
                 description: "how to return the content; auto, when absent, detects it", values: encodings),
         ], required: ["path"])
 
-    public init(path: String, offset: Int64? = nil, length: Int? = nil, encoding: String? = nil) {
+    package init(path: String, offset: Int64? = nil, length: Int? = nil, encoding: String? = nil) {
         self.path = path
         self.offset = offset
         self.length = length
         self.encoding = encoding
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         try FileParameters.check(offset: offset)
         try FileParameters.check(length, "length", 1...Int(Int32.max))
@@ -45,21 +45,21 @@ public struct ReadParameters: FileJob {
 }
 
 /// The output of `file.read.v1`.
-public struct ReadOutput: Codable, Sendable {
-    public let path: String
+package struct ReadOutput: Codable, Sendable {
+    package let path: String
     /// The size of the whole file.
-    public let bytes: Int64
-    public let offset: Int64
+    package let bytes: Int64
+    package let offset: Int64
     /// How many bytes of the file this result covers, including a byte order mark.
-    public let length: Int
+    package let length: Int
     /// The content, if it is text.
-    public let content: String?
+    package let content: String?
     /// The content in Base64, if it is not text.
-    public let contentBase64: String?
+    package let contentBase64: String?
     /// The encoding of the text in the file, or `base64`.
-    public let encoding: String
+    package let encoding: String
     /// Where to continue reading; absent at the end of the file. Never in the middle of a character.
-    public let nextOffset: Int64?
+    package let nextOffset: Int64?
 
     enum CodingKeys: String, CodingKey {
         case path, bytes, offset, length, content, encoding

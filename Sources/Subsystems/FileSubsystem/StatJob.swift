@@ -2,35 +2,35 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `file.stat.v1`.
-public struct StatParameters: FileJob {
-    public static let type: JobType = "file.stat.v1"
-    public static let outputSchema = JSONSchema.inferred(from: StatOutput.self)
+package struct StatParameters: FileJob {
+    package static let type: JobType = "file.stat.v1"
+    package static let outputSchema = JSONSchema.inferred(from: StatOutput.self)
     static let summary = "returns type, size, time and permissions of a file or directory"
 
-    public var path: String
+    package var path: String
 
-    public static let schema = JSONSchema.object(["path": FileParameters.pathSchema], required: ["path"])
+    package static let schema = JSONSchema.object(["path": FileParameters.pathSchema], required: ["path"])
 
-    public init(path: String) { self.path = path }
+    package init(path: String) { self.path = path }
 
-    public func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", mayBeRoot: true) }
+    package func validate() throws(InvalidParameters) { try FileParameters.path(path, "path", mayBeRoot: true) }
 }
 
 /// The output of `file.stat.v1`. A path that does not exist is not an error.
-public struct StatOutput: Codable, Sendable {
-    public let path: String
-    public let exists: Bool
+package struct StatOutput: Codable, Sendable {
+    package let path: String
+    package let exists: Bool
     /// This and the other members are absent if the path does not exist.
-    public let type: FileStatus.Kind?
-    public let bytes: Int64?
+    package let type: FileStatus.Kind?
+    package let bytes: Int64?
     /// Milliseconds since 1970.
-    public let modifiedMilliseconds: Int64?
+    package let modifiedMilliseconds: Int64?
     /// Permissions in octal.
-    public let mode: String?
+    package let mode: String?
     /// The number of hard links.
-    public let links: UInt64?
-    public let userID: UInt32?
-    public let groupID: UInt32?
+    package let links: UInt64?
+    package let userID: UInt32?
+    package let groupID: UInt32?
 
     enum CodingKeys: String, CodingKey {
         case path, exists, type, bytes, mode, links

@@ -3,32 +3,32 @@ import FoundationEssentials
 import RootedFiles
 
 /// The parameters of `file.write.v1`.
-public struct WriteParameters: FileJob {
-    public static let type: JobType = "file.write.v1"
-    public static let outputSchema = JSONSchema.inferred(from: WriteOutput.self)
+package struct WriteParameters: FileJob {
+    package static let type: JobType = "file.write.v1"
+    package static let outputSchema = JSONSchema.inferred(from: WriteOutput.self)
     static let summary = "writes a file; it appears complete or not at all"
 
-    public var path: String
-    public var content: String?
-    public var contentBase64: String?
+    package var path: String
+    package var content: String?
+    package var contentBase64: String?
     /// Whether the file must exist, must not exist, or either; `any` when absent.
-    public var when: AtomicFile.Placement?
-    public var mode: String?
-    public var parents: Bool?
-    public var exclusive: Bool?
+    package var when: AtomicFile.Placement?
+    package var mode: String?
+    package var parents: Bool?
+    package var exclusive: Bool?
 
     enum CodingKeys: String, CodingKey {
         case path, content, when, mode, parents, exclusive
         case contentBase64 = "content_base64"
     }
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         FileContent.schemas.merging([
             "path": FileParameters.pathSchema, "when": FileParameters.whenSchema, "mode": FileParameters.modeSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
         ]) { $1 }, required: ["path"])
 
-    public init(
+    package init(
         path: String, content: String? = nil, contentBase64: String? = nil, when: AtomicFile.Placement? = nil,
         mode: String? = nil, parents: Bool? = nil, exclusive: Bool? = nil
     ) {
@@ -41,7 +41,7 @@ public struct WriteParameters: FileJob {
         self.exclusive = exclusive
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         try FileParameters.path(path, "path")
         _ = try FileContent.bytes(content, contentBase64)
         _ = try FileParameters.mode(mode)
@@ -49,12 +49,12 @@ public struct WriteParameters: FileJob {
 }
 
 /// The output of `file.write.v1`.
-public struct WriteOutput: Codable, Sendable {
-    public let path: String
-    public let bytes: Int64
-    public let sha256: String
+package struct WriteOutput: Codable, Sendable {
+    package let path: String
+    package let bytes: Int64
+    package let sha256: String
     /// Whether an earlier attempt of this job had already written it.
-    public let repeated: Bool
+    package let repeated: Bool
 }
 
 extension WriteParameters {

@@ -3,31 +3,31 @@ import FleetModel
 import NetworkClient
 
 /// The settings `network.…`.
-public struct NetworkSettings: SettingGroup {
+package struct NetworkSettings: SettingGroup {
     /// If empty, those in /etc/resolv.conf are used.
-    public var nameservers: [Endpoint] = []
-    public var nameTryTimeout: Duration = .seconds(2)
-    public var nameTries = 3
-    public var cachedAnswers = 10_000
-    public var cachedBytes = 16 << 20
-    public var ttlMin: Duration = .zero
-    public var ttlMax: Duration = .seconds(86_400)
-    public var negativeTTLMax: Duration = .seconds(3_600)
-    public var connections = 1_000
-    public var waitingMax = 10_000
-    public var limitWait: Duration = .seconds(30)
-    public var addresses = AddressPolicy.globalOnly
-    public var caFile: String?
-    public var downloadBytesMax: Int64 = 10 << 30
-    public var idleTimeout: Duration = .seconds(30)
-    public var fruitlessTriesMax = 3
-    public var partialsKeptFor: Duration = .seconds(48 * 3_600)
+    package var nameservers: [Endpoint] = []
+    package var nameTryTimeout: Duration = .seconds(2)
+    package var nameTries = 3
+    package var cachedAnswers = 10_000
+    package var cachedBytes = 16 << 20
+    package var ttlMin: Duration = .zero
+    package var ttlMax: Duration = .seconds(86_400)
+    package var negativeTTLMax: Duration = .seconds(3_600)
+    package var connections = 1_000
+    package var waitingMax = 10_000
+    package var limitWait: Duration = .seconds(30)
+    package var addresses = AddressPolicy.globalOnly
+    package var caFile: String?
+    package var downloadBytesMax: Int64 = 10 << 30
+    package var idleTimeout: Duration = .seconds(30)
+    package var fruitlessTriesMax = 3
+    package var partialsKeptFor: Duration = .seconds(48 * 3_600)
 
-    public init() {}
+    package init() {}
 
-    public static let sections = ["network": "Names, probes and downloads (docs/jobs/network.md)."]
+    package static let sections = ["network": "Names, probes and downloads (docs/jobs/network.md)."]
 
-    public static let settings: [Setting<NetworkSettings>] = [
+    package static let settings: [Setting<NetworkSettings>] = [
         .value(
             "network.nameservers", \.nameservers, .list, example: #"[192.0.2.1, "192.0.2.2:5353"]"#,
             "Name servers; those of /etc/resolv.conf when not set."

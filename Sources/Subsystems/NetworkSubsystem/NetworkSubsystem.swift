@@ -20,7 +20,7 @@ import RootedFiles
 /// ```
 ///
 /// A worker has one `NetworkSubsystem`, with one DNS cache, one thread that waits for sockets, and one connection pool.
-public struct NetworkSubsystem: Subsystem {
+package struct NetworkSubsystem: Subsystem {
     let settings: NetworkSettings
     let metrics: NetworkMetrics
     let readiness: Readiness
@@ -38,7 +38,7 @@ public struct NetworkSubsystem: Subsystem {
     ///   - threads: for writing files. The caller closes them, after ``close()``.
     ///   - metrics: where the metrics go.
     /// - Throws: if `network.ca_file` cannot be read.
-    public init(
+    package init(
         _ settings: NetworkSettings = NetworkSettings(), roots: FileRoots, threads: FileThreads,
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws {
@@ -61,10 +61,10 @@ public struct NetworkSubsystem: Subsystem {
     }
 
     /// The job types of this subsystem.
-    public var definitions: [JobDefinition] { [resolve, probe, download] }
+    package var definitions: [JobDefinition] { [resolve, probe, download] }
 
     /// Cancels everything that is running and closes the connections.
-    public func close() async {
+    package func close() async {
         await curl.close()
         await readiness.close()
     }

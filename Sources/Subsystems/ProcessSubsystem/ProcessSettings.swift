@@ -2,35 +2,35 @@ import FleetModel
 import ProcessRunner
 
 /// The settings `process.…`.
-public struct ProcessSettings: SettingGroup {
-    public var executables: [String] = []
-    public var variables: [String] = []
-    public var user = ProgramUser.separate
+package struct ProcessSettings: SettingGroup {
+    package var executables: [String] = []
+    package var variables: [String] = []
+    package var user = ProgramUser.separate
     /// Whether other programs that have secrets, such as browsers, run as the same user.
-    public var isUserShared = false
-    public var timeoutMax: Duration = .seconds(3_600)
-    public var graceMax: Duration = .seconds(60)
+    package var isUserShared = false
+    package var timeoutMax: Duration = .seconds(3_600)
+    package var graceMax: Duration = .seconds(60)
     /// The longest grace period of a job that is cancelled. Its program must end before another worker can start the job,
     /// so use at most a tenth of the worker's lease. `gaia worker` does that.
-    public var cancellationGrace: Duration = .seconds(3)
-    public var outputBytesMax = 64 << 10
-    public var memoryBytesMax = 1 << 30
-    public var processesMax = 64
-    public var addressSpaceBytesMax = 4 << 30
-    public var cpuSecondsMax = 3_600
-    public var fileBytesMax = 1 << 30
-    public var openFilesMax = 256
+    package var cancellationGrace: Duration = .seconds(3)
+    package var outputBytesMax = 64 << 10
+    package var memoryBytesMax = 1 << 30
+    package var processesMax = 64
+    package var addressSpaceBytesMax = 4 << 30
+    package var cpuSecondsMax = 3_600
+    package var fileBytesMax = 1 << 30
+    package var openFilesMax = 256
     /// Stops a fork bomb that grows faster than the worker can detect it.
-    public var userProcessesMax = 1_024
-    public var niceness = 5
+    package var userProcessesMax = 1_024
+    package var niceness = 5
 
-    public init() {}
+    package init() {}
 
-    public static let sections = [
+    package static let sections = [
         "process": "Programs (docs/jobs/process.md). Without executables, process jobs are not served."
     ]
 
-    public static let settings: [Setting<ProcessSettings>] = [
+    package static let settings: [Setting<ProcessSettings>] = [
         .list(
             "process.executables", \.executables, example: "[/usr/bin/sort, /usr/local/bin/render]",
             "Programs that jobs can run, as absolute paths."),

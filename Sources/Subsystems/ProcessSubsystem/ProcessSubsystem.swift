@@ -18,7 +18,7 @@ import RootedFiles
 /// attempt and token (`GAIA_JOB_KEY`, `GAIA_JOB_ATTEMPT`, `GAIA_JOB_TOKEN`), and can use them to be idempotent. For a
 /// program that cannot be idempotent, use `process.run-once.v1`: if it is interrupted, its job becomes indeterminate and an
 /// operator decides.
-public struct ProcessSubsystem: Subsystem {
+package struct ProcessSubsystem: Subsystem {
     private let settings: ProcessSettings
     private let runner = ProcessRunner()
     private let executables: [ExactText: ExecutableFile]
@@ -33,7 +33,7 @@ public struct ProcessSubsystem: Subsystem {
     ///   - threads: for opening files and directories. The caller closes them, after ``close()``.
     ///   - factory: where the metrics go.
     /// - Throws: ``ProcessSettingsError`` if an executable cannot be run or the user does not exist.
-    public init(
+    package init(
         _ settings: ProcessSettings, roots: FileRoots, threads: FileThreads,
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(ProcessSettingsError) {
@@ -60,10 +60,10 @@ public struct ProcessSubsystem: Subsystem {
         }
     }
 
-    public var notices: [String] { accounts.areOwn || settings.isUserShared ? [SubsystemNotice.sharedUser] : [] }
+    package var notices: [String] { accounts.areOwn || settings.isUserShared ? [SubsystemNotice.sharedUser] : [] }
 
     /// The job types of this subsystem.
-    public var definitions: [JobDefinition] {
+    package var definitions: [JobDefinition] {
         [
             definition("runs a program with limits; returns its output and exit status", isRepeatable: true),
             definition("runs a program that must not be run again after an interruption", isRepeatable: false)
@@ -81,7 +81,7 @@ public struct ProcessSubsystem: Subsystem {
     }
 
     /// Kills all running programs, and returns when no process is left.
-    public func close() async { await runner.close() }
+    package func close() async { await runner.close() }
 
     private func run(
         _ parameters: RunParameters, _ context: JobContext, _ exitPolicy: ExitPolicy
@@ -185,8 +185,8 @@ public struct ProcessSubsystem: Subsystem {
 }
 
 /// An invalid setting. The subsystem cannot start.
-public struct ProcessSettingsError: Error, Sendable, Equatable, CustomStringConvertible {
-    public let description: String
+package struct ProcessSettingsError: Error, Sendable, Equatable, CustomStringConvertible {
+    package let description: String
     init(_ description: String) { self.description = description }
 }
 

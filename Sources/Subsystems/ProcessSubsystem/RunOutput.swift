@@ -3,15 +3,15 @@ import ProcessRunner
 import RootedFiles
 
 /// The output of `process.run.v1` and `process.run-once.v1`.
-public struct RunOutput: Codable, Sendable {
+package struct RunOutput: Codable, Sendable {
     /// What a program wrote: text if it is UTF-8, else Base64; or the file that has it.
-    public struct Written: Codable, Sendable {
-        public let text: String?
-        public let base64: String?
+    package struct Written: Codable, Sendable {
+        package let text: String?
+        package let base64: String?
         /// How many bytes the program wrote. If `truncated`, only some of them are here.
-        public let bytes: Int
-        public let truncated: Bool
-        public let file: FileReference?
+        package let bytes: Int
+        package let truncated: Bool
+        package let file: FileReference?
 
         init(_ output: CapturedOutput, _ file: FileReference?) {
             self.file = file
@@ -36,17 +36,17 @@ public struct RunOutput: Codable, Sendable {
         }
     }
 
-    public let exit: Int32
-    public let stdout: Written
-    public let stderr: Written
-    public let durationMilliseconds: Int64
+    package let exit: Int32
+    package let stdout: Written
+    package let stderr: Written
+    package let durationMilliseconds: Int64
     /// The processor time of all its processes.
-    public let userMilliseconds: Int64
-    public let systemMilliseconds: Int64
+    package let userMilliseconds: Int64
+    package let systemMilliseconds: Int64
     /// The peak resident memory of its largest process.
-    public let residentBytesMax: Int
+    package let residentBytesMax: Int
     /// Processes that outlived the program and were killed.
-    public let strays: Int
+    package let strays: Int
 
     enum CodingKeys: String, CodingKey {
         case exit, stdout, stderr, strays

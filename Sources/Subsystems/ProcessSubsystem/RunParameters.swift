@@ -4,22 +4,22 @@ import ProcessRunner
 import RootedFiles
 
 /// The parameters of `process.run.v1` and `process.run-once.v1`.
-public struct RunParameters: JobParameters {
-    public static let type: JobType = "process.run.v1"
-    public static let outputSchema = JSONSchema.inferred(from: RunOutput.self)
+package struct RunParameters: JobParameters {
+    package static let type: JobType = "process.run.v1"
+    package static let outputSchema = JSONSchema.inferred(from: RunOutput.self)
     /// For programs that must not be run again after an interruption.
-    public static let onceType: JobType = "process.run-once.v1"
+    package static let onceType: JobType = "process.run-once.v1"
 
     /// Limits below those of the worker. Larger values are reduced to the worker's limits.
-    public struct Limits: Codable, Sendable, Hashable {
+    package struct Limits: Codable, Sendable, Hashable {
         /// Resident memory of all processes of the job.
-        public var memoryBytes: Int?
+        package var memoryBytes: Int?
         /// Processor time of each process.
-        public var cpuSeconds: Int?
-        public var fileBytes: Int?
-        public var openFiles: Int?
+        package var cpuSeconds: Int?
+        package var fileBytes: Int?
+        package var openFiles: Int?
         /// The number of processes of the job at the same time.
-        public var processes: Int?
+        package var processes: Int?
 
         enum CodingKeys: String, CodingKey {
             case processes
@@ -33,30 +33,30 @@ public struct RunParameters: JobParameters {
     }
 
     /// An absolute path, as in `process.executables`.
-    public var executable: String
+    package var executable: String
     /// Without the program's own name.
-    public var arguments: [String]?
+    package var arguments: [String]?
     /// Only variables in `process.variables`. `PATH`, `LANG` and the job's key, attempt and token are added.
-    public var environment: [String: String]?
+    package var environment: [String: String]?
     /// The working directory, under a root, such as `data:work`; `/` when absent.
-    public var directory: String?
+    package var directory: String?
     /// Standard input; empty when both are absent.
-    public var stdin: String?
-    public var stdinBase64: String?
+    package var stdin: String?
+    package var stdinBase64: String?
     /// The time until SIGTERM; 60,000 when absent.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
     /// The time from SIGTERM to SIGKILL; 5,000 when absent.
-    public var graceMilliseconds: Int?
+    package var graceMilliseconds: Int?
     /// How many bytes of stdout and of stderr to keep; when absent, the worker's limit.
-    public var outputBytes: Int?
+    package var outputBytes: Int?
     /// Files under a root, such as `data:report.csv`, for the whole output. They only appear if the program ends as expected.
-    public var stdoutFile: String?
-    public var stderrFile: String?
-    public var limits: Limits?
+    package var stdoutFile: String?
+    package var stderrFile: String?
+    package var limits: Limits?
     /// Exit statuses that mean success; 0 when absent.
-    public var expectedExit: [Int32]?
+    package var expectedExit: [Int32]?
     /// Exit statuses after which the job is retried; none when absent.
-    public var retryExit: [Int32]?
+    package var retryExit: [Int32]?
 
     enum CodingKeys: String, CodingKey {
         case executable, arguments, environment, directory, stdin, limits
@@ -70,12 +70,12 @@ public struct RunParameters: JobParameters {
         case retryExit = "retry_exit"
     }
 
-    public static let timeoutMillisecondsDefault = 60_000
-    public static let graceMillisecondsDefault = 5_000
+    package static let timeoutMillisecondsDefault = 60_000
+    package static let graceMillisecondsDefault = 5_000
     static let millisecondsMax = 86_400_000
     static let argumentsMax = 1_000
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "executable": .string(description: "an absolute path, as in process.executables"),
             "arguments": .array(of: .string(), description: "without the program's own name; at most \(argumentsMax)"),
@@ -107,12 +107,12 @@ public struct RunParameters: JobParameters {
                 of: .integer(min: 0, max: 255), description: "exit statuses after which the job is retried"),
         ], required: ["executable"])
 
-    public init(_ executable: String, _ arguments: [String] = []) {
+    package init(_ executable: String, _ arguments: [String] = []) {
         self.executable = executable
         self.arguments = arguments
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         guard executable.hasPrefix("/") else {
             throw InvalidParameters("'executable' must be an absolute path, but is '\(executable.prefix(80))'")
         }

@@ -1,4 +1,4 @@
-import FleetGateway
+import GatewayFeature
 import FleetModel
 import FleetStack
 import FleetTestKit

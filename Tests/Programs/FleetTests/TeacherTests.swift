@@ -6,7 +6,7 @@ import Foundation
 import PostgresClient
 import TestSupport
 import Testing
-import UsabilitySubsystem
+import UsabilityFeature
 
 @testable import FleetChaos
 

@@ -3,29 +3,29 @@ import Foundation
 import TestSupport
 
 /// A trace collector that checks requests with OpenTelemetry's own definitions.
-public final class Collector: Sendable {
-    public struct Entry: Decodable, Sendable {
-        public let status: Int
-        public let error: String
-        public let headers: [String: String]
-        public let path: String
-        public let spans: [Span]
+package final class Collector: Sendable {
+    package struct Entry: Decodable, Sendable {
+        package let status: Int
+        package let error: String
+        package let headers: [String: String]
+        package let path: String
+        package let spans: [Span]
     }
 
-    public struct Span: Decodable, Sendable {
-        public let trace, span, parent, name, message, service: String
-        public let kind, status: Int
-        public let start, end: UInt64
-        public let attributes: [String: String]
-        public let events, links: [String]
+    package struct Span: Decodable, Sendable {
+        package let trace, span, parent, name, message, service: String
+        package let kind, status: Int
+        package let start, end: UInt64
+        package let attributes: [String: String]
+        package let events, links: [String]
     }
 
-    public let url: String
+    package let url: String
     private let log: URL
     private let process: ChildProcess
 
     /// - Parameter plan: the statuses of its first responses.
-    public static func use<Value>(
+    package static func use<Value>(
         plan: [Int] = [], isolation: isolated (any Actor)? = #isolation, _ body: (Collector) async throws -> Value
     ) async throws -> Value {
         let directory = FileManager.default.temporaryDirectory.appendingPathComponent("gaia-collector-\(UUID())")
@@ -62,7 +62,7 @@ public final class Collector: Sendable {
     }
 
     /// The requests so far.
-    public var entries: [Entry] {
+    package var entries: [Entry] {
         get throws {
             guard let text = try? String(contentsOf: log, encoding: .utf8) else { return [] }
             // The last line can be incomplete.
@@ -72,5 +72,5 @@ public final class Collector: Sendable {
         }
     }
 
-    public var spans: [Span] { get throws { try entries.filter { $0.status == 200 }.flatMap(\.spans) } }
+    package var spans: [Span] { get throws { try entries.filter { $0.status == 200 }.flatMap(\.spans) } }
 }

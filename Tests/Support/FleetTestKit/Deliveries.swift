@@ -1,7 +1,7 @@
 import AMQPClient
 
 /// A message in the form in which a consumer gets it.
-public func delivery(
+package func delivery(
     _ message: AMQPMessage, queue: String = "gaia.jobs.api", generation: UInt32 = 1, number: UInt64 = 1,
     redelivered: Bool = false, flaws: AMQPDeliveryFlaws = []
 ) -> AMQPDelivery {

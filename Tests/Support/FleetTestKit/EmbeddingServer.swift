@@ -6,33 +6,33 @@ import TestSupport
 /// An OpenAI-compatible embedding service that a test can break. `gaia bench memory` uses a real model.
 ///
 /// The vector of a text is the sum of a random vector for each word. `cat` and `kitten` have the same one.
-public final class EmbeddingServer: Sendable {
-    public struct Request: Decodable, Sendable {
-        public let model: String
-        public let input: [String]
-        public let dimensions: Int?
+package final class EmbeddingServer: Sendable {
+    package struct Request: Decodable, Sendable {
+        package let model: String
+        package let input: [String]
+        package let dimensions: Int?
     }
 
     /// Not a multiple of 16, so that both loops of the dot product run.
-    public static let dimensions = 70
+    package static let dimensions = 70
 
-    public let requests = ObservedValue<[Request]>([])
+    package let requests = ObservedValue<[Request]>([])
     private let fault = Mutex<@Sendable (Request) -> (status: Int, body: String)?>({ _ in nil })
 
     /// Runs the server while `body` runs, which also gets its URL.
-    public static func use<Value>(_ body: (EmbeddingServer, String) async throws -> Value) async throws -> Value {
+    package static func use<Value>(_ body: (EmbeddingServer, String) async throws -> Value) async throws -> Value {
         let server = EmbeddingServer()
         return try await RawServer.with(reading: { server.answer($1) }) { try await body(server, $0.url) }
     }
 
     /// Replaces the responses for which `answer` returns one.
-    public func answer(with answer: @escaping @Sendable (Request) -> (status: Int, body: String)?) {
+    package func answer(with answer: @escaping @Sendable (Request) -> (status: Int, body: String)?) {
         fault.withLock { $0 = answer }
     }
 
-    public func repair() { answer { _ in nil } }
+    package func repair() { answer { _ in nil } }
 
-    public static func vector(_ text: String, model: String = "small", dimensions: Int = dimensions) -> [Double] {
+    package static func vector(_ text: String, model: String = "small", dimensions: Int = dimensions) -> [Double] {
         var vector = [Double](repeating: 0, count: dimensions)
         let words = text.lowercased().split { !$0.isLetter && !$0.isNumber }.map { String($0) }
         // The dot gives a text without words a direction.

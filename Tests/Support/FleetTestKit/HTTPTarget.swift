@@ -2,13 +2,13 @@ import SystemThreads
 import TestSupport
 
 /// An HTTP server whose responses the test controls.
-public final class HTTPTarget: Sendable {
-    public struct Request: Sendable {
+package final class HTTPTarget: Sendable {
+    package struct Request: Sendable {
         /// The number of the request, from 1.
-        public fileprivate(set) var number: Int
-        public let idempotencyKey: String
-        public let traceparent: String
-        public let at: ContinuousClock.Instant
+        package fileprivate(set) var number: Int
+        package let idempotencyKey: String
+        package let traceparent: String
+        package let at: ContinuousClock.Instant
     }
 
     private let arrived = ObservedValue<[Request]>([])
@@ -19,7 +19,7 @@ public final class HTTPTarget: Sendable {
     ///
     /// - Parameter answer: returns the status of each response. The response waits for it. If it throws, the connection is
     ///   closed.
-    public static func use<Value>(
+    package static func use<Value>(
         answer: @escaping @Sendable (Request) async throws -> Int, isolation: isolated (any Actor)? = #isolation,
         _ body: (HTTPTarget) async throws -> Value
     ) async throws -> Value {
@@ -29,13 +29,13 @@ public final class HTTPTarget: Sendable {
     }
 
     /// The URL of the server.
-    public var url: String { "http://127.0.0.1:\(listener.port)/" }
+    package var url: String { "http://127.0.0.1:\(listener.port)/" }
     /// The payload of an `api.request.v1` that calls the server, with the longest time limit.
-    public var payload: [UInt8] { Array(#"{"url":"\#(url)","timeout_ms":240000}"#.utf8) }
-    public var requests: [Request] { arrived.value }
+    package var payload: [UInt8] { Array(#"{"url":"\#(url)","timeout_ms":240000}"#.utf8) }
+    package var requests: [Request] { arrived.value }
 
     @discardableResult
-    public func wait(
+    package func wait(
         for what: String, within limit: Duration = testTimeout, _ condition: @escaping @Sendable ([Request]) -> Bool
     ) async throws -> [Request] {
         try await arrived.wait(for: what, within: limit, condition)

@@ -7,14 +7,14 @@ import PostgresClient
 import TestSupport
 
 /// A virtual host and a database for one test.
-public struct Isolated: Sendable {
+package struct Isolated: Sendable {
     /// The name of the virtual host and of the database.
-    public let name: String
-    public let amqpURL: String
-    public let databaseURL: String
-    public let amqp: AMQPConfiguration
-    public let database: PostgresConfiguration
-    public let stack: TestStack
+    package let name: String
+    package let amqpURL: String
+    package let databaseURL: String
+    package let amqp: AMQPConfiguration
+    package let database: PostgresConfiguration
+    package let stack: TestStack
 
     /// Limits how many tests use the servers at once. More would not be faster, since each has several threads and connections.
     private static let semaphore = TestSemaphore(5)
@@ -24,7 +24,7 @@ public struct Isolated: Sendable {
     /// - Parameters:
     ///   - stack: the servers; nil for the stack of this process.
     ///   - migrated: whether the database has the ledger's schema.
-    public static func use<Value>(
+    package static func use<Value>(
         on stack: TestStack? = nil, migrated: Bool = true, isolation: isolated (any Actor)? = #isolation,
         _ body: (Isolated) async throws -> Value
     ) async throws -> Value {
@@ -46,7 +46,7 @@ public struct Isolated: Sendable {
     /// already runs.
     ///
     /// - Parameter amqpURL: the URL of the broker, with one host or several, and with the virtual host.
-    public static func use<Value>(
+    package static func use<Value>(
         amqpURL: String, isolation: isolated (any Actor)? = #isolation, _ body: (Isolated) async throws -> Value
     ) async throws -> Value {
         let place = try Isolated(TestStack.newName(), amqpURL, on: try await TestStack.shared())
@@ -67,33 +67,33 @@ public struct Isolated: Sendable {
     }
 
     /// Runs `body` with a connection pool.
-    public func withPool<Value: Sendable>(
+    package func withPool<Value: Sendable>(
         isolation: isolated (any Actor)? = #isolation, _ body: (PostgresPool) async throws -> Value
     ) async throws -> Value {
         try await FleetTestKit.withPool(database, body)
     }
 
     /// Runs `body` with a store.
-    public func withStore<Value: Sendable>(
+    package func withStore<Value: Sendable>(
         isolation: isolated (any Actor)? = #isolation, _ body: (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withPool { try await body(FleetStore(pool: $0)) }
     }
 
     /// Runs `body` with a connection to the broker.
-    public func withBroker<Value>(_ body: (AMQPSession) async throws -> Value) async throws -> Value {
+    package func withBroker<Value>(_ body: (AMQPSession) async throws -> Value) async throws -> Value {
         try await AMQPSession.withConnection(amqp, body)
     }
 
     /// The settings for the programs of the fleet. Jobs may call this machine, because the servers of the tests listen there.
-    public var environment: [String: String] {
+    package var environment: [String: String] {
         ["GAIA_AMQP_URL": amqpURL, "GAIA_DATABASE_URL": databaseURL, "GAIA_API_ALLOW": "127.0.0.1"]
     }
 }
 
 extension PostgresConfiguration {
     /// The same with time limits that a slow machine does not reach.
-    public var patient: PostgresConfiguration {
+    package var patient: PostgresConfiguration {
         var copy = self
         (copy.connectTimeout, copy.acquireTimeout) = (testTimeout, testTimeout)
         (copy.statementTimeout, copy.lockTimeout) = (testTimeout, testTimeout)
@@ -102,7 +102,7 @@ extension PostgresConfiguration {
 }
 
 /// Runs `body` with a connection pool.
-public func withPool<Value: Sendable>(
+package func withPool<Value: Sendable>(
     _ configuration: PostgresConfiguration, isolation: isolated (any Actor)? = #isolation,
     _ body: (PostgresPool) async throws -> Value
 ) async throws -> Value {

@@ -4,7 +4,7 @@ import PostgresClient
 
 extension FleetStore {
     /// The epoch that claimed a job last; worker 0 if none did.
-    public func lastOwner(of job: JobIdentity) async throws -> WorkerEpoch {
+    package func lastOwner(of job: JobIdentity) async throws -> WorkerEpoch {
         let statement = PostgresStatement(
             name: "test-last-owner",
             sql: "select worker, epoch from gaia.job where subsystem = $1 and key = $2 and worker is not null")

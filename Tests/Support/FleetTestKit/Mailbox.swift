@@ -6,20 +6,20 @@ import Synchronization
 import TestSupport
 
 /// Collects what the fleet publishes: results, events, and replies to a queue of the test.
-public final class Mailbox: Sendable {
-    public struct Contents: Sendable, CustomStringConvertible {
+package final class Mailbox: Sendable {
+    package struct Contents: Sendable, CustomStringConvertible {
         /// From `gaia.results`.
-        public var results: [ReceivedMessage] = []
+        package var results: [ReceivedMessage] = []
         /// From `gaia.events`.
-        public var events: [ReceivedMessage] = []
+        package var events: [ReceivedMessage] = []
         /// From the reply queue.
-        public var replies: [ReceivedMessage] = []
+        package var replies: [ReceivedMessage] = []
 
-        public var description: String { "results \(results), replies \(replies), events \(events)" }
+        package var description: String { "results \(results), replies \(replies), events \(events)" }
     }
 
     /// The queue for `reply_to`.
-    public let replyQueue = "reply"
+    package let replyQueue = "reply"
     private let contents = ObservedValue(Contents())
     private let consumer: AMQPConsumer
 
@@ -68,10 +68,10 @@ public final class Mailbox: Sendable {
         try await eventually("the mailbox to be connected") { self.consumer.currentGeneration > 0 }
     }
 
-    public var now: Contents { contents.value }
+    package var now: Contents { contents.value }
 
     @discardableResult
-    public func wait(
+    package func wait(
         for what: String, within limit: Duration = testTimeout,
         _ condition: @escaping @Sendable (Contents) -> Bool
     ) async throws -> Contents {
@@ -80,7 +80,7 @@ public final class Mailbox: Sendable {
 
     /// The first result of the job with this key.
     @discardableResult
-    public func result(of key: String, within limit: Duration = testTimeout) async throws -> ReceivedMessage {
+    package func result(of key: String, within limit: Duration = testTimeout) async throws -> ReceivedMessage {
         let (what, name) = ("the result of \(key)", ExactText(key))
         let contents = try await wait(for: what, within: limit) {
             $0.results.contains { $0.key.map(ExactText.init) == name }
@@ -93,7 +93,7 @@ public final class Mailbox: Sendable {
 
     /// The first reply with this correlation id.
     @discardableResult
-    public func reply(_ correlationID: String, within limit: Duration = testTimeout) async throws -> ReceivedMessage {
+    package func reply(_ correlationID: String, within limit: Duration = testTimeout) async throws -> ReceivedMessage {
         let what = "the reply to \(correlationID)"
         let isMeant: @Sendable (ReceivedMessage) -> Bool = {
             $0.correlationID.map(ExactText.init) == ExactText(correlationID)
@@ -105,8 +105,8 @@ public final class Mailbox: Sendable {
 }
 
 /// One message from the fleet.
-public struct ReceivedMessage: Sendable, CustomStringConvertible {
-    public let delivery: AMQPDelivery
+package struct ReceivedMessage: Sendable, CustomStringConvertible {
+    package let delivery: AMQPDelivery
     /// The body; null if it is not JSON.
     package let document: JSONValue
 
@@ -115,14 +115,14 @@ public struct ReceivedMessage: Sendable, CustomStringConvertible {
         document = (try? JSONValue(delivery.body)) ?? .null
     }
 
-    public var id: String? { document["id"]?.string }
-    public var type: String? { document["type"]?.string }
-    public var key: String? { document["data"]?["key"]?.string }
-    public var outcome: String? { document["data"]?["outcome"]?.string }
-    public var attempt: Int? { document["data"]?["attempt"]?.int }
+    package var id: String? { document["id"]?.string }
+    package var type: String? { document["type"]?.string }
+    package var key: String? { document["data"]?["key"]?.string }
+    package var outcome: String? { document["data"]?["outcome"]?.string }
+    package var attempt: Int? { document["data"]?["attempt"]?.int }
     package var output: JSONValue? { document["data"]?["output"] }
-    public var errorCode: String? { document["data"]?["error"]?["code"]?.string }
-    public var correlationID: String? { delivery.properties.correlationID }
+    package var errorCode: String? { document["data"]?["error"]?["code"]?.string }
+    package var correlationID: String? { delivery.properties.correlationID }
 
-    public var description: String { String(decoding: delivery.body.prefix(400), as: UTF8.self) }
+    package var description: String { String(decoding: delivery.body.prefix(400), as: UTF8.self) }
 }

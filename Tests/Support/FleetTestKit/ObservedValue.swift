@@ -2,7 +2,7 @@ import Synchronization
 import TestSupport
 
 /// A value with a method that waits for a condition on it.
-public final class ObservedValue<Value: Sendable>: Sendable {
+package final class ObservedValue<Value: Sendable>: Sendable {
     private struct Waiter {
         let condition: @Sendable (Value) -> Bool
         let continuation: CheckedContinuation<Value?, Never>
@@ -16,11 +16,11 @@ public final class ObservedValue<Value: Sendable>: Sendable {
 
     private let state: Mutex<State>
 
-    public init(_ value: Value) { state = Mutex(State(value: value)) }
+    package init(_ value: Value) { state = Mutex(State(value: value)) }
 
-    public var value: Value { state.withLock { $0.value } }
+    package var value: Value { state.withLock { $0.value } }
 
-    public func update(_ change: (inout Value) -> Void) {
+    package func update(_ change: (inout Value) -> Void) {
         let (woken, value) = state.withLock { state -> ([Waiter], Value) in
             change(&state.value)
             let value = state.value
@@ -35,7 +35,7 @@ public final class ObservedValue<Value: Sendable>: Sendable {
     /// - Returns: the value that made it true.
     /// - Throws: ``WaitTimeout`` with the last value, or `CancellationError`.
     @discardableResult
-    public func wait(
+    package func wait(
         for what: String, within limit: Duration = testTimeout, _ condition: @escaping @Sendable (Value) -> Bool
     ) async throws -> Value {
         try await withThrowingTaskGroup(of: Value?.self) { group in
@@ -74,29 +74,29 @@ public final class ObservedValue<Value: Sendable>: Sendable {
 }
 
 /// A gate that is closed at first. Once open, it stays open.
-public final class Gate: Sendable {
+package final class Gate: Sendable {
     private let isOpen = ObservedValue(false)
 
-    public init() {}
+    package init() {}
 
-    public func open() { isOpen.update { $0 = true } }
+    package func open() { isOpen.update { $0 = true } }
 
     /// Waits until the gate is open.
     ///
     /// - Throws: `CancellationError` if the waiting task is cancelled.
-    public func pass(within limit: Duration = testTimeout) async throws {
+    package func pass(within limit: Duration = testTimeout) async throws {
         try await isOpen.wait(for: "a gate to open", within: limit) { $0 }
     }
 
     /// Waits and ignores cancellation.
-    public func passIgnoringCancellation() async {
+    package func passIgnoringCancellation() async {
         let passing = Task { try await self.pass() }
         _ = await passing.result
     }
 }
 
 /// A semaphore for tasks.
-public final class TestSemaphore: Sendable {
+package final class TestSemaphore: Sendable {
     private struct State {
         var free: Int
         var waiters: [CheckedContinuation<Void, Never>] = []
@@ -104,9 +104,9 @@ public final class TestSemaphore: Sendable {
 
     private let state: Mutex<State>
 
-    public init(_ permits: Int) { state = Mutex(State(free: permits)) }
+    package init(_ permits: Int) { state = Mutex(State(free: permits)) }
 
-    public func wait() async {
+    package func wait() async {
         await withCheckedContinuation { continuation in
             let isIn = state.withLock { state in
                 if state.free > 0 {
@@ -120,7 +120,7 @@ public final class TestSemaphore: Sendable {
         }
     }
 
-    public func signal() {
+    package func signal() {
         let next = state.withLock { state -> CheckedContinuation<Void, Never>? in
             if state.waiters.isEmpty {
                 state.free += 1

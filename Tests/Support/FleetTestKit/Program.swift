@@ -4,20 +4,20 @@ import Synchronization
 import TestSupport
 
 /// Runs the built executables.
-public enum Program {
+package enum Program {
     /// The path of `gaia`: from `GAIA_TEST_BINARY`, or in the directory of the test bundle.
-    public static var gaia: String { get throws { try path("gaia", variable: "GAIA_TEST_BINARY") } }
+    package static var gaia: String { get throws { try path("gaia", variable: "GAIA_TEST_BINARY") } }
 
     /// The path of `gaia-lab`, in the directory of the test bundle.
-    public static var lab: String { get throws { try path("gaia-lab") } }
+    package static var lab: String { get throws { try path("gaia-lab") } }
 
     /// The program that has this command.
-    public static func having(_ command: String?) throws -> String {
+    package static func having(_ command: String?) throws -> String {
         try ["bench", "chaos", "demo", "stack"].contains(command) ? lab : gaia
     }
 
     /// An executable of this package.
-    public static func path(_ name: String, variable: String? = nil) throws -> String {
+    package static func path(_ name: String, variable: String? = nil) throws -> String {
         if let variable, let path = ProcessInfo.processInfo.environment[variable] { return path }
         let own = try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe")
         let path = "\(directory(of: own))/\(name)"
@@ -29,7 +29,7 @@ public enum Program {
     }
 
     /// The package's root directory.
-    public static let root = packageRoot
+    package static let root = packageRoot
 
     private static func directory(of path: String) -> String {
         path.lastIndex(of: "/").map { String(path[..<$0]) } ?? "."
@@ -38,7 +38,7 @@ public enum Program {
     /// Starts a program and captures its output.
     ///
     /// - Parameter environment: its settings. The test's own `GAIA_…` variables are not passed on.
-    public static func start(
+    package static func start(
         _ executable: String, _ arguments: [String], environment: [String: String] = [:]
     ) throws -> ChildProcess {
         var clean = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("GAIA_") }
@@ -50,7 +50,7 @@ public enum Program {
     /// Runs a program until it ends.
     ///
     /// - Throws: ``WaitTimeout`` if it does not end in time. Then it is killed.
-    public static func run(
+    package static func run(
         _ executable: String, _ arguments: [String], environment: [String: String] = [:],
         within limit: Duration = testTimeout
     ) async throws -> (status: ChildProcess.ExitStatus, output: String) {
@@ -64,12 +64,12 @@ public enum Program {
 }
 
 /// The processes of one test. Those that still run at its end are killed.
-public final class ProgramGroup: Sendable {
+package final class ProgramGroup: Sendable {
     private let children = Mutex<[ChildProcess]>([])
     private let environment: [String: String]
 
     /// - Parameter environment: the settings for every process.
-    public static func use<Value>(
+    package static func use<Value>(
         environment: [String: String], isolation: isolated (any Actor)? = #isolation,
         _ body: (ProgramGroup) async throws -> Value
     ) async throws -> Value {
@@ -86,10 +86,10 @@ public final class ProgramGroup: Sendable {
     private init(environment: [String: String]) { self.environment = environment }
 
     /// Settings of a worker whose lease outlasts the test. If it loses its jobs, the leader has noticed the end of its process.
-    public static let endlessLease = ["GAIA_WORKER_LEASE_MS": "3600000"]
+    package static let endlessLease = ["GAIA_WORKER_LEASE_MS": "3600000"]
 
     /// Starts `gaia worker` or `gaia dispatcher`. Does not wait until it is ready.
-    public func start(
+    package func start(
         _ command: String, _ name: String, _ settings: [String: String] = [:]
     ) throws -> ChildProcess {
         let child = try Program.start(
@@ -99,7 +99,7 @@ public final class ProgramGroup: Sendable {
     }
 
     /// The same, and waits until it is ready.
-    public func serve(
+    package func serve(
         _ command: String, _ name: String, _ settings: [String: String] = [:]
     ) async throws -> ChildProcess {
         let child = try start(command, name, settings)

@@ -6,7 +6,7 @@ import TestSupport
 /// A pseudo-terminal. A program runs on it in the foreground of a shell, and tests can read the screen.
 ///
 /// The shell prints the terminal's settings before and after the program, and its exit status.
-public final class PseudoTerminal: Sendable {
+package final class PseudoTerminal: Sendable {
     /// TIOCSPTLCK and TIOCGPTN of ioctl_tty(2), which Swift does not import from glibc.
     private static let (unlock, getNumber): (UInt, UInt) = (0x4004_5431, 0x8004_5430)
 
@@ -16,7 +16,7 @@ public final class PseudoTerminal: Sendable {
     private let picture: Mutex<TerminalScreen>
 
     /// Runs `gaia` with these arguments while `body` runs.
-    public static func use<Value>(
+    package static func use<Value>(
         _ arguments: [String], environment: [String: String], columns: Int = 80, rows: Int = 24,
         isolation: isolated (any Actor)? = #isolation, _ body: (PseudoTerminal) async throws -> Value
     ) async throws -> Value {
@@ -58,7 +58,7 @@ public final class PseudoTerminal: Sendable {
     }
 
     /// The text on the screen, without trailing spaces.
-    public var lines: [String] {
+    package var lines: [String] {
         var bytes = [UInt8](repeating: 0, count: 65_536)
         return picture.withLock { picture in
             while true {
@@ -69,17 +69,17 @@ public final class PseudoTerminal: Sendable {
         }
     }
 
-    public var text: String { lines.joined(separator: "\n") }
+    package var text: String { lines.joined(separator: "\n") }
 
     /// Whether the cursor is visible.
-    public var hasCursor: Bool { picture.withLock { $0.hasCursor } }
+    package var hasCursor: Bool { picture.withLock { $0.hasCursor } }
 
     /// The words of the first line with this prefix.
-    public func row(_ beginning: String) -> [String]? {
+    package func row(_ beginning: String) -> [String]? {
         lines.first { $0.hasPrefix(beginning) }?.split(separator: " ").map(String.init)
     }
 
-    public func type(_ keys: String) throws {
+    package func type(_ keys: String) throws {
         let bytes = Array(keys.utf8)
         guard write(master, bytes, bytes.count) == bytes.count else {
             throw StackError(.system(errno: errno), "Cannot write to the terminal.")
@@ -87,14 +87,14 @@ public final class PseudoTerminal: Sendable {
     }
 
     /// Resizes the terminal. The program gets SIGWINCH.
-    public func resize(columns: Int, rows: Int) {
+    package func resize(columns: Int, rows: Int) {
         _ = lines
         picture.withLock { $0.resize(columns: columns, rows: rows) }
         var size = winsize(ws_row: UInt16(rows), ws_col: UInt16(columns), ws_xpixel: 0, ws_ypixel: 0)
         _ = ioctl(master, UInt(TIOCSWINSZ), &size)
     }
 
-    public func signal(_ number: Int32) throws {
+    package func signal(_ number: Int32) throws {
         let text = try String(contentsOfFile: processFile, encoding: .utf8).trimmingCharacters(
             in: .whitespacesAndNewlines)
         guard let process = pid_t(text), kill(process, number) == 0 else {
@@ -103,7 +103,7 @@ public final class PseudoTerminal: Sendable {
     }
 
     /// Waits until the screen meets a condition. On failure, the error has the text on the screen.
-    public func wait(for what: String, _ isShown: (PseudoTerminal) -> Bool) async throws {
+    package func wait(for what: String, _ isShown: (PseudoTerminal) -> Bool) async throws {
         do { try await eventually(what) { isShown(self) } } catch {
             throw WaitTimeout("\(error); the terminal shows:\n\(text)")
         }
@@ -112,7 +112,7 @@ public final class PseudoTerminal: Sendable {
     /// Waits until the program has ended.
     ///
     /// - Returns: the exit status, and whether the program restored the terminal's settings, the cursor and the shell's screen.
-    public func end() async throws -> (status: Int?, isRestored: Bool) {
+    package func end() async throws -> (status: Int?, isRestored: Bool) {
         try await wait(for: "the program to end") { $0.lines.contains { $0.hasPrefix("ended ") } }
         let lines = lines.filter { !$0.isEmpty }
         let status = lines.last.flatMap { Int($0.dropFirst("ended ".count)) }

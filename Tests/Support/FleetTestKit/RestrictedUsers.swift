@@ -4,15 +4,15 @@ import FleetStack
 import Foundation
 
 /// A virtual host with a separate RabbitMQ user for each role. Each user has only the permissions that it needs.
-public struct RestrictedUsers: Sendable {
-    public typealias Role = BrokerDefinitions.Role
+package struct RestrictedUsers: Sendable {
+    package typealias Role = BrokerDefinitions.Role
 
-    public let place: Isolated
-    public let definitions: BrokerDefinitions
-    public let passwords: [Role: String]
+    package let place: Isolated
+    package let definitions: BrokerDefinitions
+    package let passwords: [Role: String]
 
     /// Creates the users, with unique names, and removes them after `body`.
-    public static func use<Value>(
+    package static func use<Value>(
         _ place: Isolated, subsystems: [String], isolation: isolated (any Actor)? = #isolation,
         _ body: (RestrictedUsers) async throws -> Value
     ) async throws -> Value {
@@ -35,28 +35,28 @@ public struct RestrictedUsers: Sendable {
     }
 
     /// The URL for the clients of a role.
-    public func url(_ role: Role) throws -> String {
+    package func url(_ role: Role) throws -> String {
         guard let at = place.amqpURL.lastIndex(of: "@") else {
             throw StackError(.refused, "The URL of the test's broker has no user.")
         }
         return "amqp://\(definitions.user(role)):\(passwords[role] ?? "")\(place.amqpURL[at...])"
     }
 
-    public func amqp(_ role: Role) throws -> AMQPConfiguration { try AMQPConfiguration(url: url(role)) }
+    package func amqp(_ role: Role) throws -> AMQPConfiguration { try AMQPConfiguration(url: url(role)) }
 
     /// Imports definitions.
-    public func importing(_ text: String) async throws {
+    package func importing(_ text: String) async throws {
         _ = try await place.stack.ask("POST", "/api/definitions", body: text)
     }
 
     /// Changes the tags of a role's user and keeps its password.
-    public func tag(_ role: Role, _ tags: [String]) async throws {
+    package func tag(_ role: Role, _ tags: [String]) async throws {
         let body = #"{"password": "\#(passwords[role] ?? "")", "tags": "\#(tags.joined(separator: ","))"}"#
         _ = try await place.stack.ask("PUT", "/api/users/\(definitions.user(role))", body: body)
     }
 
     /// Changes the permissions of a role's user.
-    public func permit(_ role: Role, configure: String? = nil, write: String? = nil, read: String? = nil) async throws {
+    package func permit(_ role: Role, configure: String? = nil, write: String? = nil, read: String? = nil) async throws {
         let body = try JSONEncoder().encode([
             "configure": configure ?? role.configure, "write": write ?? role.write, "read": read ?? role.read,
         ])

@@ -12,10 +12,10 @@ import Synchronization
 import TestSupport
 
 /// Workers and dispatchers in this process, with their own virtual host and database.
-public final class TestFleet: Sendable {
-    public let place: Isolated
-    public let mailbox: Mailbox
-    public let store: FleetStore
+package final class TestFleet: Sendable {
+    package let place: Isolated
+    package let mailbox: Mailbox
+    package let store: FleetStore
     private let publisher: AMQPPublisher
     private let members = Mutex<[FleetMember]>([])
 
@@ -34,7 +34,7 @@ public final class TestFleet: Sendable {
     /// - Parameters:
     ///   - workers: how many workers run `definitions` from the start; each is ready when `body` begins.
     ///   - configure: changes the workers' configuration.
-    public static func use<Value: Sendable>(
+    package static func use<Value: Sendable>(
         workers: Int = 1, dispatchers: Int = 0, definitions: [JobDefinition] = [],
         configure: @escaping @Sendable (inout WorkerConfiguration) -> Void = { _ in },
         isolation: isolated (any Actor)? = #isolation, _ body: (TestFleet) async throws -> Value
@@ -48,7 +48,7 @@ public final class TestFleet: Sendable {
     /// The same with an existing virtual host and database.
     ///
     /// - Parameter durable: whether the mailbox's queues survive a restart of the broker.
-    public static func use<Value: Sendable>(
+    package static func use<Value: Sendable>(
         _ place: Isolated, durable: Bool = false, workers: Int = 1, dispatchers: Int = 0,
         definitions: [JobDefinition] = [],
         configure: @escaping @Sendable (inout WorkerConfiguration) -> Void = { _ in },
@@ -89,7 +89,7 @@ public final class TestFleet: Sendable {
 
     /// Starts a worker with these definitions. It is ready when this returns.
     @discardableResult
-    public func addWorker(
+    package func addWorker(
         _ definitions: [JobDefinition],
         configure: @Sendable (inout WorkerConfiguration) -> Void = { _ in }
     ) async throws -> FleetMember {
@@ -108,7 +108,7 @@ public final class TestFleet: Sendable {
 
     /// Starts a dispatcher with short intervals. It is ready when this returns, but may not lead yet.
     @discardableResult
-    public func addDispatcher(
+    package func addDispatcher(
         subsystems: [String] = [Work.type.subsystem],
         configure: @Sendable (inout DispatcherConfiguration) -> Void = { _ in }
     ) async throws -> FleetMember {
@@ -135,17 +135,17 @@ public final class TestFleet: Sendable {
     }
 
     /// Stops the worker that was started first, and waits until it has ended.
-    public func stopFirstWorker() async throws {
+    package func stopFirstWorker() async throws {
         try await members.withLock { $0.first { $0.name.hasPrefix("worker") } }?.stop()
     }
 
     /// Settings for ``stall(_:named:)``. The broker closes a silent connection after two heartbeats and delivers its messages again.
-    public var settingsOfWorkerToStall: [String: String] {
+    package var settingsOfWorkerToStall: [String: String] {
         ProgramGroup.endlessLease.merging(["GAIA_AMQP_URL": "\(place.amqpURL)?heartbeat=2"]) { $1 }
     }
 
     /// Pauses a worker process and shortens its lease in the ledger. A lease that is short from the start could end before the pause.
-    public func stall(_ worker: ChildProcess, named name: String) async throws {
+    package func stall(_ worker: ChildProcess, named name: String) async throws {
         guard try await worker.pause() else { throw WaitTimeout("\(name) has ended: \(worker.capturedOutput)") }
         try await store.pool.script(
             "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = '\(name)'")
@@ -154,17 +154,17 @@ public final class TestFleet: Sendable {
     // MARK: Producing
 
     /// Publishes jobs with the Swift client library. Each must be confirmed.
-    public func enqueue(_ jobs: [Job]) async throws {
+    package func enqueue(_ jobs: [Job]) async throws {
         try await publish(jobs.map { $0.message(publishedAt: WallClock.milliseconds) })
     }
 
     /// Publishes one ``Work`` job with a reply queue.
-    public func enqueue(_ work: Work, key: String, correlationID: String? = nil) async throws {
+    package func enqueue(_ work: Work, key: String, correlationID: String? = nil) async throws {
         try await enqueue([Job(work, key: key, replyTo: mailbox.replyQueue, correlationID: correlationID)])
     }
 
     /// Publishes jobs repeatedly until each is confirmed. For tests in which the broker is temporarily unavailable.
-    public func enqueuePatiently(_ jobs: [Job]) async throws {
+    package func enqueuePatiently(_ jobs: [Job]) async throws {
         var open = jobs
         try await eventually("every job to be confirmed") {
             let outcomes = await self.publisher.publish(open.map { $0.message() })
@@ -174,7 +174,7 @@ public final class TestFleet: Sendable {
     }
 
     /// Publishes messages. Each must be confirmed.
-    public func publish(_ messages: [AMQPMessage]) async throws {
+    package func publish(_ messages: [AMQPMessage]) async throws {
         for outcome in await publisher.publish(messages) where outcome != .confirmed {
             throw WaitTimeout("a message of the test was not confirmed: \(outcome)")
         }
@@ -183,28 +183,28 @@ public final class TestFleet: Sendable {
     // MARK: Inspecting
 
     /// The ledger's row of a job.
-    public func job(_ key: String) async throws -> JobRecord? { try await store.job(key, subsystem: nil).first }
+    package func job(_ key: String) async throws -> JobRecord? { try await store.job(key, subsystem: nil).first }
 
     /// Stops all workers and dispatchers, and returns the number of messages in the queue, including those that were not settled.
-    public func leftover(in queue: String = FleetBroker.jobsQueue(Work.type.subsystem)) async throws -> Int {
+    package func leftover(in queue: String = FleetBroker.jobsQueue(Work.type.subsystem)) async throws -> Int {
         for member in members.withLock({ $0 }) { try await member.stop() }
         return try await place.withBroker { try await $0.queueStatus(queue) }?.messages ?? 0
     }
 
     /// Waits until `gaia.dead` has this number of messages, and returns them, oldest first.
-    public func dead(_ count: Int) async throws -> [AMQPDelivery] {
+    package func dead(_ count: Int) async throws -> [AMQPDelivery] {
         try await place.take(count, from: FleetBroker.deadQueue)
     }
 }
 
 extension Isolated {
     /// The number of ready messages in a queue; nil if the queue does not exist.
-    public func ready(in queue: String) async throws -> Int? {
+    package func ready(in queue: String) async throws -> Int? {
         try await withBroker { try await $0.queueStatus(queue) }?.messages
     }
 
     /// Waits for this number of messages in a queue and consumes them.
-    public func take(
+    package func take(
         _ count: Int, from queue: String, within limit: Duration = testTimeout
     ) async throws -> [AMQPDelivery] {
         try await withBroker { session in
@@ -223,10 +223,10 @@ extension Isolated {
 }
 
 /// A worker or a dispatcher that runs in this process.
-public final class FleetMember: Sendable {
-    public let name: String
+package final class FleetMember: Sendable {
+    package let name: String
     /// The worker's counters; all zero for a dispatcher.
-    public let counters: WorkerCounters
+    package let counters: WorkerCounters
     private let group: ServiceGroup
     private let running: Task<Void, any Error>
     private let failure = ObservedValue<(any Error)?>(nil)
@@ -266,11 +266,11 @@ public final class FleetMember: Sendable {
     }
 
     /// Stops it like SIGTERM, and waits until it has ended. Can be called more than once.
-    public func stop() async throws {
+    package func stop() async throws {
         await group.triggerGracefulShutdown()
         try await running.value
     }
 
     /// Stops it like SIGTERM, without waiting.
-    public func beginStop() async { await group.triggerGracefulShutdown() }
+    package func beginStop() async { await group.triggerGracefulShutdown() }
 }

@@ -9,12 +9,12 @@ import Synchronization
 import TestSupport
 
 /// The broker and the database that all tests of this process share.
-public struct TestStack: Sendable {
-    public let amqpURL: String
-    public let managementURL: String
+package struct TestStack: Sendable {
+    package let amqpURL: String
+    package let managementURL: String
     /// The broker's metrics for Prometheus.
-    public let brokerMetricsURL: String
-    public let databaseURL: String
+    package let brokerMetricsURL: String
+    package let databaseURL: String
     let management: ManagementAPI
     /// The broker's user.
     let user: String
@@ -23,15 +23,15 @@ public struct TestStack: Sendable {
     private let template: Task<String, any Error>
 
     /// The servers, if this process started them.
-    public let own: Stack?
+    package let own: Stack?
 
     /// The stack of this process. If the environment names no servers, the first call starts them.
-    public static func shared() async throws -> TestStack { try await starting.value }
+    package static func shared() async throws -> TestStack { try await starting.value }
 
     /// Starts a separate stack that a test can kill, pause and restart. It is removed when the process ends.
     ///
     /// - Parameter brokerSettings: settings for rabbitmq.conf.
-    public static func start(
+    package static func start(
         _ purpose: String, brokerSettings: [String: String] = [:]
     ) async throws -> TestStack {
         let directory = temporaryDirectory(purpose)
@@ -92,7 +92,7 @@ public struct TestStack: Sendable {
     /// Creates a database, runs `body` with its URL, and drops it.
     ///
     /// - Parameter migrated: whether it has the ledger's schema. That is copied, which is much faster than the migrations.
-    public func withDatabase<Value>(
+    package func withDatabase<Value>(
         named name: String = newName(), migrated: Bool = true, isolation: isolated (any Actor)? = #isolation,
         _ body: (String) async throws -> Value
     ) async throws -> Value {
@@ -105,13 +105,13 @@ public struct TestStack: Sendable {
     }
 
     /// A name for a database or a virtual host.
-    public static func newName() -> String { "test_\(getpid())_\(UUID().uuidString.prefix(8).lowercased())" }
+    package static func newName() -> String { "test_\(getpid())_\(UUID().uuidString.prefix(8).lowercased())" }
 
     /// Runs a statement in the administration database.
-    public func administer(_ sql: String) async throws { try await administration.script(sql) }
+    package func administer(_ sql: String) async throws { try await administration.script(sql) }
 
     /// Sends a request to the management plugin.
-    public func ask(_ method: String, _ path: String, body: String = "") async throws -> String {
+    package func ask(_ method: String, _ path: String, body: String = "") async throws -> String {
         try await management.send(method, path, body: body)
     }
 
@@ -154,7 +154,7 @@ private enum OwnStacks {
 }
 
 /// A logger with the level of `GAIA_TEST_LOG`.
-public let testLogger: Logger = {
+package let testLogger: Logger = {
     var logger = Logger(label: "test") { StreamLogHandler.standardError(label: $0) }
     logger.logLevel =
         ProcessInfo.processInfo.environment["GAIA_TEST_LOG"].flatMap { Logger.Level(rawValue: $0) } ?? .critical
@@ -162,6 +162,6 @@ public let testLogger: Logger = {
 }()
 
 /// A new path that the servers' users can reach.
-public func temporaryDirectory(_ purpose: String) -> String {
+package func temporaryDirectory(_ purpose: String) -> String {
     "/var/tmp/gaia-test-\(getpid())-\(purpose)-\(UUID().uuidString.prefix(8).lowercased())"
 }

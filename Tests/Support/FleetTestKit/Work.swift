@@ -2,23 +2,23 @@ import FleetModel
 import TestSupport
 
 /// The parameters of test jobs. Each test defines the handler.
-public struct Work: JobParameters, Equatable {
-    public static let type: JobType = "test.work.v1"
+package struct Work: JobParameters, Equatable {
+    package static let type: JobType = "test.work.v1"
 
-    public var text: String
-    public var number: Int?
+    package var text: String
+    package var number: Int?
 
-    public init(_ text: String = "", number: Int? = nil) {
+    package init(_ text: String = "", number: Int? = nil) {
         self.text = text
         self.number = number
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         if let number, number < 0 { throw InvalidParameters("'number' must not be negative") }
     }
 
     /// A job definition with a recorder for its runs, and with short pauses between attempts.
-    public static func definition(
+    package static func definition(
         _ recorder: Recorder,
         retry: RetryPolicy = RetryPolicy(backoff: .fixed(.milliseconds(20)), attemptsMax: 5),
         timeout: Duration = .seconds(600),
@@ -40,36 +40,36 @@ public struct Work: JobParameters, Equatable {
 }
 
 /// The output of ``Work``.
-public struct Done: Codable, Sendable, Equatable {
-    public let text: String
-    public let attempt: Int
+package struct Done: Codable, Sendable, Equatable {
+    package let text: String
+    package let attempt: Int
 }
 
 /// Records every run of a handler, in the order in which they started.
-public final class Recorder: Sendable {
-    public enum End: Sendable, Equatable { case returned, failed, cancelled }
+package final class Recorder: Sendable {
+    package enum End: Sendable, Equatable { case returned, failed, cancelled }
 
-    public struct Run: Sendable {
-        public let work: Work
-        public let context: JobContext
-        public let at: ContinuousClock.Instant
-        public var end: End?
+    package struct Run: Sendable {
+        package let work: Work
+        package let context: JobContext
+        package let at: ContinuousClock.Instant
+        package var end: End?
     }
 
     private let state = ObservedValue<[Run]>([])
 
-    public init() {}
+    package init() {}
 
-    public var runs: [Run] { state.value }
+    package var runs: [Run] { state.value }
 
-    public func runs(of key: String) -> [Run] { runs.filter { ExactText($0.context.key) == ExactText(key) } }
+    package func runs(of key: String) -> [Run] { runs.filter { ExactText($0.context.key) == ExactText(key) } }
 
     func began(_ work: Work, _ context: JobContext) {
         state.update { $0.append(Run(work: work, context: context, at: .now)) }
     }
 
     /// Records a run of a handler that was not created by ``Work/definition(_:retry:timeout:run:)``.
-    public func note(_ work: Work, _ context: JobContext) { began(work, context) }
+    package func note(_ work: Work, _ context: JobContext) { began(work, context) }
 
     func ended(_ context: JobContext, _ end: End) {
         state.update { runs in
@@ -81,14 +81,14 @@ public final class Recorder: Sendable {
     }
 
     @discardableResult
-    public func wait(
+    package func wait(
         for what: String, within limit: Duration = testTimeout, _ condition: @escaping @Sendable ([Run]) -> Bool
     ) async throws -> [Run] {
         try await state.wait(for: what, within: limit, condition)
     }
 
     /// Waits until the job runs for the `times`th time.
-    public func awaitRun(of key: String, times: Int = 1, within limit: Duration = testTimeout) async throws {
+    package func awaitRun(of key: String, times: Int = 1, within limit: Duration = testTimeout) async throws {
         try await wait(for: "run \(times) of \(key)", within: limit) { runs in
             runs.count { ExactText($0.context.key) == ExactText(key) } >= times
         }

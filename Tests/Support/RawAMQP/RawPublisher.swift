@@ -2,16 +2,16 @@ import AMQPClient
 import TestSupport
 
 /// Publishes raw frames, like a broken or hostile client. It uses one connection and one channel with confirms.
-public struct RawPublisher: Sendable {
-    public struct Message: Sendable {
-        public var exchange: String
-        public var routingKey: String
+package struct RawPublisher: Sendable {
+    package struct Message: Sendable {
+        package var exchange: String
+        package var routingKey: String
         /// The content header, starting with the property flags.
-        public var properties: [UInt8]
+        package var properties: [UInt8]
         /// The body. It must fit in one frame.
-        public var body: [UInt8]
+        package var body: [UInt8]
 
-        public init(exchange: String, routingKey: String, properties: [UInt8], body: [UInt8]) {
+        package init(exchange: String, routingKey: String, properties: [UInt8], body: [UInt8]) {
             self.exchange = exchange
             self.routingKey = routingKey
             self.properties = properties
@@ -21,15 +21,15 @@ public struct RawPublisher: Sendable {
 
     private let amqp: AMQPConfiguration
 
-    public init(_ amqp: AMQPConfiguration) { self.amqp = amqp }
+    package init(_ amqp: AMQPConfiguration) { self.amqp = amqp }
 
     /// Publishes one message and returns when the broker has confirmed it.
-    public func publish(exchange: String, routingKey: String, properties: [UInt8], body: [UInt8]) async throws {
+    package func publish(exchange: String, routingKey: String, properties: [UInt8], body: [UInt8]) async throws {
         try await publish([Message(exchange: exchange, routingKey: routingKey, properties: properties, body: body)])
     }
 
     /// Publishes messages one after another, each after the confirm of the one before.
-    public func publish(_ messages: [Message]) async throws {
+    package func publish(_ messages: [Message]) async throws {
         try await onThread {
             let endpoint = amqp.endpoints[0]
             let wire = RawConnection(socket: try .connected(to: UInt16(endpoint.port), at: endpoint.host))
@@ -60,21 +60,21 @@ public struct RawPublisher: Sendable {
 }
 
 /// The encoding of AMQP 0-9-1.
-public enum Wire {
-    public static func int16(_ value: UInt16) -> [UInt8] { [UInt8(value >> 8), UInt8(value & 0xFF)] }
+package enum Wire {
+    package static func int16(_ value: UInt16) -> [UInt8] { [UInt8(value >> 8), UInt8(value & 0xFF)] }
 
-    public static func int32(_ value: UInt32) -> [UInt8] { int16(UInt16(value >> 16)) + int16(UInt16(value & 0xFFFF)) }
+    package static func int32(_ value: UInt32) -> [UInt8] { int16(UInt16(value >> 16)) + int16(UInt16(value & 0xFFFF)) }
 
-    public static func short(_ bytes: [UInt8]) -> [UInt8] { [UInt8(bytes.count)] + bytes }
+    package static func short(_ bytes: [UInt8]) -> [UInt8] { [UInt8(bytes.count)] + bytes }
 
-    public static func short(_ text: String) -> [UInt8] { short(Array(text.utf8)) }
+    package static func short(_ text: String) -> [UInt8] { short(Array(text.utf8)) }
 
-    public static func long(_ text: String) -> [UInt8] { int32(UInt32(text.utf8.count)) + Array(text.utf8) }
+    package static func long(_ text: String) -> [UInt8] { int32(UInt32(text.utf8.count)) + Array(text.utf8) }
 
     /// The properties that a job needs.
     ///
     /// - Parameter headers: the encoded header table with its length, or nil for no headers.
-    public static func properties(
+    package static func properties(
         type: [UInt8], messageID: [UInt8], headers: [UInt8]? = nil
     ) -> [UInt8] {
         // The bits from the highest one: content type, encoding, headers, mode, priority, correlation, reply-to, expiration,
@@ -84,7 +84,7 @@ public enum Wire {
     }
 
     /// A deeply nested table.
-    public static func nestedTable(levels: Int) -> [UInt8] {
+    package static func nestedTable(levels: Int) -> [UInt8] {
         // Each level is a name, a type and a length. They are written from the outside in, because the lengths are known.
         var bytes: [UInt8] = []
         let level = 1 + 1 + 1 + 4

@@ -6,17 +6,17 @@ import Glibc
 ///     GAIA_FUZZ_SECONDS=600 ./gaia test --filter Fuzz
 ///
 /// The same number always generates the same case. A failure names the number, and `GAIA_FUZZ_CASE=4711` starts with it.
-public enum Fuzz {
+package enum Fuzz {
     /// A case that failed.
-    public struct Fault: Error, CustomStringConvertible {
-        public let description: String
+    package struct Fault: Error, CustomStringConvertible {
+        package let description: String
     }
 
     /// - Parameters:
     ///   - what: the name of the test, printed when a case fails, and every ten seconds in a long run.
     ///   - count: the number of cases in a normal test run.
     ///   - check: generates a case and checks it. Throws if it fails.
-    public static func check(
+    package static func check(
         _ what: String, _ count: Int, isolation: isolated (any Actor)? = #isolation,
         _ check: (inout SplitMix64) async throws -> Void
     ) async throws {
@@ -43,23 +43,23 @@ public enum Fuzz {
     private static func number(_ variable: String) -> Int? { getenv(variable).flatMap { Int(String(cString: $0)) } }
 
     /// Throws unless the condition holds.
-    public static func demand(_ condition: Bool, _ what: @autoclosure () -> String) throws(Fault) {
+    package static func demand(_ condition: Bool, _ what: @autoclosure () -> String) throws(Fault) {
         if !condition { throw Fault(description: what()) }
     }
 }
 
 extension SplitMix64 {
     /// Returns true once in `count` calls on average.
-    public mutating func chance(oneIn count: Int) -> Bool { Int.random(in: 0..<count, using: &self) == 0 }
+    package mutating func chance(oneIn count: Int) -> Bool { Int.random(in: 0..<count, using: &self) == 0 }
 
-    public mutating func bytes(_ counts: ClosedRange<Int>) -> [UInt8] {
+    package mutating func bytes(_ counts: ClosedRange<Int>) -> [UInt8] {
         (0..<Int.random(in: counts, using: &self)).map { _ in UInt8.random(in: 0...255, using: &self) }
     }
 
     /// Changes a few of the bytes, to simulate transmission errors, bugs and attacks.
     ///
     /// - Parameter words: strings that are meaningful to the parser. Some are inserted.
-    public mutating func mutated(_ bytes: [UInt8], words: [[UInt8]] = []) -> [UInt8] {
+    package mutating func mutated(_ bytes: [UInt8], words: [[UInt8]] = []) -> [UInt8] {
         var bytes = bytes
         // Mostly one change. With many changes, the first check would reject almost every case.
         let changes = pick([1, 1, 1, 2, 2, 4, 16])
@@ -80,7 +80,7 @@ extension SplitMix64 {
         return bytes
     }
 
-    public mutating func mutated(_ text: String, words: [String] = []) -> [UInt8] {
+    package mutating func mutated(_ text: String, words: [String] = []) -> [UInt8] {
         mutated(Array(text.utf8), words: words.map { Array($0.utf8) })
     }
 }

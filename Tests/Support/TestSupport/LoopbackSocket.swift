@@ -2,24 +2,24 @@ import Glibc
 import SystemThreads
 
 /// A failed socket call.
-public struct SocketFailure: Error, Equatable, CustomStringConvertible {
-    public let call: String
+package struct SocketFailure: Error, Equatable, CustomStringConvertible {
+    package let call: String
     /// The errno; 0 if the other side closed the connection before all data had arrived.
-    public let code: Int32
+    package let code: Int32
 
-    public init(call: String, code: Int32) { (self.call, self.code) = (call, code) }
+    package init(call: String, code: Int32) { (self.call, self.code) = (call, code) }
 
-    public var description: String {
+    package var description: String {
         "\(call): \(code == 0 ? "the other side closed the connection" : String(cString: strerror(code)))"
     }
 }
 
 /// A blocking socket on one of the addresses 127.0.0.0/8. Child processes do not inherit it. It is closed when the last reference
 /// is gone.
-public final class LoopbackSocket: Sendable {
-    public let descriptor: Int32
+package final class LoopbackSocket: Sendable {
+    package let descriptor: Int32
     /// The port that it is bound or connected to; 0 for an accepted connection.
-    public let port: UInt16
+    package let port: UInt16
 
     private init(_ descriptor: Int32, _ port: UInt16) { (self.descriptor, self.port) = (descriptor, port) }
 
@@ -28,7 +28,7 @@ public final class LoopbackSocket: Sendable {
     /// Binds a socket to a free port and does not listen. No other process can use the port.
     ///
     /// - Parameter datagrams: whether to use UDP. Such a socket does not block.
-    public static func bound(to host: String = "127.0.0.1", datagrams: Bool = false) throws(SocketFailure)
+    package static func bound(to host: String = "127.0.0.1", datagrams: Bool = false) throws(SocketFailure)
         -> LoopbackSocket
     {
         let descriptor = try open(datagrams ? SOCK_DGRAM.rawValue | SOCK_NONBLOCK.rawValue : SOCK_STREAM.rawValue)
@@ -46,7 +46,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// - Parameter backlog: the number of connections that can wait to be accepted.
-    public static func listening(on host: String = "127.0.0.1", backlog: Int32 = 128) throws(SocketFailure)
+    package static func listening(on host: String = "127.0.0.1", backlog: Int32 = 128) throws(SocketFailure)
         -> LoopbackSocket
     {
         let socket = try bound(to: host)
@@ -55,7 +55,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// - Parameter patience: how long to wait for data, in whole seconds. Then it throws `EAGAIN`.
-    public static func connected(
+    package static func connected(
         to port: UInt16, at host: String = "127.0.0.1", patience: Int = Int(testTimeout.components.seconds)
     ) throws(SocketFailure) -> LoopbackSocket {
         let descriptor = try open(SOCK_STREAM.rawValue)
@@ -67,7 +67,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// The next connection; nil after ``shutdown()``.
-    public func accept() throws(SocketFailure) -> LoopbackSocket? {
+    package func accept() throws(SocketFailure) -> LoopbackSocket? {
         while true {
             let connection = Glibc.accept(descriptor, nil, nil)
             if connection >= 0 {
@@ -84,7 +84,7 @@ public final class LoopbackSocket: Sendable {
         }
     }
 
-    public func send(_ bytes: [UInt8]) throws(SocketFailure) {
+    package func send(_ bytes: [UInt8]) throws(SocketFailure) {
         var sent = 0
         while sent < bytes.count {
             let count = bytes[sent...].withUnsafeBytes {
@@ -96,7 +96,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// Waits for data and returns them. Returns an empty array if the other side has closed the connection.
-    public func receive(atMost count: Int = 64 << 10) throws(SocketFailure) -> [UInt8] {
+    package func receive(atMost count: Int = 64 << 10) throws(SocketFailure) -> [UInt8] {
         var code: Int32 = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, used in
             let got = recv(descriptor, buffer.baseAddress, count, 0)
@@ -108,7 +108,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// - Throws: also if the connection ends before this number of bytes has arrived.
-    public func receive(exactly count: Int) throws(SocketFailure) -> [UInt8] {
+    package func receive(exactly count: Int) throws(SocketFailure) -> [UInt8] {
         var bytes: [UInt8] = []
         while bytes.count < count {
             let piece = try receive(atMost: count - bytes.count)
@@ -119,7 +119,7 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// All data until the other side closes the connection.
-    public func receiveToEnd() throws(SocketFailure) -> [UInt8] {
+    package func receiveToEnd() throws(SocketFailure) -> [UInt8] {
         var bytes: [UInt8] = []
         while true {
             let piece = try receive()
@@ -129,15 +129,15 @@ public final class LoopbackSocket: Sendable {
     }
 
     /// Whether data or the end of the connection arrive in time.
-    public func isReadable(within limit: Duration) -> Bool {
+    package func isReadable(within limit: Duration) -> Bool {
         var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
         return poll(&entry, 1, Int32(limit / .milliseconds(1))) > 0
     }
 
-    public func endSending() { Glibc.shutdown(descriptor, Int32(SHUT_WR)) }
+    package func endSending() { Glibc.shutdown(descriptor, Int32(SHUT_WR)) }
 
     /// Shuts the socket down. Calls that wait on either side return.
-    public func shutdown() { Glibc.shutdown(descriptor, Int32(SHUT_RDWR)) }
+    package func shutdown() { Glibc.shutdown(descriptor, Int32(SHUT_RDWR)) }
 
     private static func open(_ kind: UInt32) throws(SocketFailure) -> Int32 {
         let descriptor = socket(AF_INET, Int32(kind | SOCK_CLOEXEC.rawValue), 0)
@@ -173,7 +173,7 @@ public final class LoopbackSocket: Sendable {
 }
 
 /// Runs blocking code on a new thread.
-public func onThread<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
+package func onThread<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
     try await withCheckedThrowingContinuation { continuation in
         do {
             try SystemThread.start("test-blocks") { continuation.resume(with: Result { try body() }) }

@@ -1,3 +1,3 @@
 /// The root directory of the package. For tests of files that are not part of a program.
-public let packageRoot = #filePath.split(separator: "/", omittingEmptySubsequences: false).dropLast(4)
+package let packageRoot = #filePath.split(separator: "/", omittingEmptySubsequences: false).dropLast(4)
     .joined(separator: "/")

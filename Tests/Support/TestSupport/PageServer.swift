@@ -2,16 +2,16 @@ import Synchronization
 import SystemThreads
 
 /// An HTTP server for tests, with one thread per connection.
-public final class PageServer: Sendable {
-    public struct Request: Sendable {
-        public var method: String
+package final class PageServer: Sendable {
+    package struct Request: Sendable {
+        package var method: String
         /// The path with the query.
-        public var path: String
+        package var path: String
         /// The headers, with names in lower case.
-        public var headers: [String: String]
+        package var headers: [String: String]
     }
 
-    public enum Answer: Sendable {
+    package enum Answer: Sendable {
         case page(String, headers: [String: String] = [:])
         case bytes([UInt8], type: String, headers: [String: String] = [:])
         case redirect(to: String)
@@ -27,24 +27,24 @@ public final class PageServer: Sendable {
     }
 
     /// The address on which it listens.
-    public let host: String
+    package let host: String
     private let listener: LoopbackSocket
     private let answer: @Sendable (Request) -> Answer?
     private let state = Mutex(State())
 
-    public var port: UInt16 { listener.port }
-    public var url: String { "http://\(host):\(port)" }
+    package var port: UInt16 { listener.port }
+    package var url: String { "http://\(host):\(port)" }
     /// All requests so far.
-    public var requests: [Request] { state.withLock { $0.requests } }
+    package var requests: [Request] { state.withLock { $0.requests } }
     /// The number of connections so far.
-    public var acceptedCount: Int { state.withLock { $0.acceptedCount } }
+    package var acceptedCount: Int { state.withLock { $0.acceptedCount } }
 
     /// Runs `body` with a server, then stops it.
     ///
     /// - Parameters:
     ///   - host: an address in 127.0.0.0/8.
     ///   - answer: returns the response, or nil for 404.
-    public static func with<Value>(
+    package static func with<Value>(
         host: String = "127.0.0.1",
         _ answer: @escaping @Sendable (Request) -> Answer?, isolation: isolated (any Actor)? = #isolation,
         _ body: (PageServer) async throws -> Value
@@ -140,7 +140,7 @@ public final class PageServer: Sendable {
     }
 }
 
-public struct ServerFailure: Error, CustomStringConvertible {
-    public let description: String
-    public init(_ description: String) { self.description = description }
+package struct ServerFailure: Error, CustomStringConvertible {
+    package let description: String
+    package init(_ description: String) { self.description = description }
 }

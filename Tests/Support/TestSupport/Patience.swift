@@ -1,22 +1,22 @@
 /// A condition did not become true in time.
-public struct WaitTimeout: Error, CustomStringConvertible {
-    public let description: String
-    public init(_ description: String) { self.description = description }
+package struct WaitTimeout: Error, CustomStringConvertible {
+    package let description: String
+    package init(_ description: String) { self.description = description }
 }
 
 /// How long a test waits for something that usually happens at once. It is very long, because the machine can be busy, and only
 /// failing tests wait that long.
-public let testTimeout: Duration = .seconds(240)
+package let testTimeout: Duration = .seconds(240)
 
 /// For a time limit of the product that must not fire. It is longer than any test may take, so a test that depends on it fails.
-public let noTimeLimit: Duration = .seconds(3_600)
+package let noTimeLimit: Duration = .seconds(3_600)
 
 /// For a time limit of the product that must fire, but also limits the steps before the one that is tested. Repeats the attempt
 /// with twice the limit until the machine was fast enough for those steps.
 ///
 /// - Parameter attempt: returns false if the limit fired too early.
 /// - Throws: ``WaitTimeout`` if even a very long limit is too short, or the error of the attempt.
-public func withRisingLimit(
+package func withRisingLimit(
     from first: Duration, until what: String, isolation: isolated (any Actor)? = #isolation,
     _ attempt: (Duration) async throws -> Bool
 ) async throws {
@@ -31,7 +31,7 @@ public func withRisingLimit(
 /// length of a queue.
 ///
 /// - Throws: ``WaitTimeout``, or the error of the condition.
-public func eventually(
+package func eventually(
     _ what: String, within limit: Duration = testTimeout, isolation: isolated (any Actor)? = #isolation,
     _ condition: () async throws -> Bool
 ) async throws {
@@ -40,7 +40,7 @@ public func eventually(
 
 /// Polls until the question returns a value.
 @discardableResult
-public func eventually<Value>(
+package func eventually<Value>(
     _ what: String, within limit: Duration = testTimeout, isolation: isolated (any Actor)? = #isolation,
     _ question: () async throws -> Value?
 ) async throws -> Value {

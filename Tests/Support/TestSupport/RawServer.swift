@@ -3,25 +3,25 @@ import SystemThreads
 
 /// A server that answers each HTTP request with any bytes and closes the connection. For responses that no real server would
 /// send.
-public final class RawServer: Sendable {
+package final class RawServer: Sendable {
     private let listener: LoopbackSocket
     private let heads = Mutex<[String]>([])
 
-    public var url: String { "http://127.0.0.1:\(listener.port)/" }
+    package var url: String { "http://127.0.0.1:\(listener.port)/" }
     /// The headers of the requests so far.
-    public var requests: [String] { heads.withLock { $0 } }
+    package var requests: [String] { heads.withLock { $0 } }
 
     private init() throws { listener = try LoopbackSocket.listening() }
 
     /// - Parameter answer: returns the bytes of the response for the path of a URL.
-    public static func with<Value>(
+    package static func with<Value>(
         _ answer: @escaping @Sendable (String) -> [UInt8], _ body: (RawServer) async throws -> Value
     ) async throws -> Value {
         try await with(reading: { path, _ in answer(path) }, body)
     }
 
     /// - Parameter answer: also gets the body of the request.
-    public static func with<Value>(
+    package static func with<Value>(
         reading answer: @escaping @Sendable (String, [UInt8]) -> [UInt8], _ body: (RawServer) async throws -> Value
     ) async throws -> Value {
         let server = try RawServer()
@@ -57,7 +57,7 @@ public final class RawServer: Sendable {
 
 extension [UInt8] {
     /// An HTTP response with exactly these lines.
-    public static func answer(_ lines: [String], _ body: [UInt8] = []) -> [UInt8] {
+    package static func answer(_ lines: [String], _ body: [UInt8] = []) -> [UInt8] {
         Array((lines.joined(separator: "\r\n") + "\r\n\r\n").utf8) + body
     }
 }

@@ -1,17 +1,17 @@
 import Glibc
 
 /// A file system of a few megabytes in memory that a test can fill up. Only root can mount it.
-public struct SmallDisk: Sendable {
-    public let path: String
+package struct SmallDisk: Sendable {
+    package let path: String
 
     /// Whether this process can mount.
-    public static let isAvailable: Bool = {
+    package static let isAvailable: Bool = {
         guard let disk = try? mount(megabytes: 1) else { return false }
         disk.unmount()
         return true
     }()
 
-    public static func with<Value>(
+    package static func with<Value>(
         megabytes: Int, _ body: (SmallDisk) async throws -> Value
     ) async throws -> Value {
         let disk = try mount(megabytes: megabytes)
@@ -39,7 +39,7 @@ public struct SmallDisk: Sendable {
     private var ballast: String { "\(path)/ballast" }
 
     /// Fills the file system and leaves this number of bytes free, rounded down to whole pages.
-    public func fill(leaving free: Int = 0) throws(SocketFailure) {
+    package func fill(leaving free: Int = 0) throws(SocketFailure) {
         let descriptor = open(ballast, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw SocketFailure(call: "open", code: errno) }
         defer { close(descriptor) }
@@ -52,5 +52,5 @@ public struct SmallDisk: Sendable {
         }
     }
 
-    public func makeRoom() { unlink(ballast) }
+    package func makeRoom() { unlink(ballast) }
 }

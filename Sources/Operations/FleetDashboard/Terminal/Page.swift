@@ -1,27 +1,27 @@
 import FleetStore
 
 /// A frame laid out for a terminal of a given size. It never has more or longer lines than the terminal.
-public struct Page: Sendable {
-    public struct Size: Sendable, Equatable {
-        public var columns, rows: Int
+package struct Page: Sendable {
+    package struct Size: Sendable, Equatable {
+        package var columns, rows: Int
 
-        public init(columns: Int, rows: Int) { (self.columns, self.rows) = (columns, rows) }
+        package init(columns: Int, rows: Int) { (self.columns, self.rows) = (columns, rows) }
 
         /// The minimum size.
         static let least = Size(columns: 40, rows: 8)
     }
 
-    public private(set) var lines: [StyledLine] = []
+    package private(set) var lines: [StyledLine] = []
     /// The maximum scroll offset, and the number of visible rows in the list.
-    public private(set) var offsetMax = 0
-    public private(set) var listed = 0
+    package private(set) var offsetMax = 0
+    package private(set) var listed = 0
 
     private let frame: FleetFrame
     private let state: TopState
     private let size: Size
 
     /// - Parameter clock: the formatted time of day.
-    public init(_ frame: FleetFrame, _ state: TopState, _ size: Size, clock: String) {
+    package init(_ frame: FleetFrame, _ state: TopState, _ size: Size, clock: String) {
         (self.frame, self.state, self.size) = (frame, state, size)
         guard size.columns >= Size.least.columns, size.rows >= Size.least.rows else {
             let text = "gaia top needs \(Size.least.columns) columns and \(Size.least.rows) rows"

@@ -2,10 +2,10 @@ import Foundation
 import Synchronization
 
 /// The terminal while `gaia top` uses it: the alternate screen, without echo and cursor. ``close()`` restores its previous state.
-public final class Screen: Sendable {
+package final class Screen: Sendable {
     /// Why the terminal cannot be used.
-    public struct TerminalError: Error, CustomStringConvertible {
-        public let description: String
+    package struct TerminalError: Error, CustomStringConvertible {
+        package let description: String
     }
 
     private struct State {
@@ -21,7 +21,7 @@ public final class Screen: Sendable {
     /// Switches to the alternate screen.
     ///
     /// - Throws: ``TerminalError`` if there is no suitable terminal.
-    public init(environment: [String: String]) throws {
+    package init(environment: [String: String]) throws {
         let refused =
             "gaia top needs a terminal; in a script, use gaia status or gaia top --once"
         guard isatty(STDIN_FILENO) == 1, isatty(STDOUT_FILENO) == 1 else { throw TerminalError(description: refused) }
@@ -67,7 +67,7 @@ public final class Screen: Sendable {
     private static let leave = "\(escape)0m\(escape)?7h\(escape)?25h\(escape)?1049l"
 
     /// Restores the terminal. You can call it more than once.
-    public func close() {
+    package func close() {
         let wasOpen = state.withLock { state in
             defer { state.isOpen = false }
             return state.isOpen
@@ -79,7 +79,7 @@ public final class Screen: Sendable {
     }
 
     /// The current size; 80 × 24 if it is unknown.
-    public static var size: Page.Size {
+    package static var size: Page.Size {
         var size = winsize()
         guard ioctl(STDOUT_FILENO, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 0, size.ws_row > 0 else {
             return Page.Size(columns: 80, rows: 24)
@@ -88,10 +88,10 @@ public final class Screen: Sendable {
     }
 
     /// Redraws all lines next time. Call it after a resize, or when another program may have written to the terminal.
-    public func forget() { state.withLock { $0.shown = [] } }
+    package func forget() { state.withLock { $0.shown = [] } }
 
     /// Draws the changed lines in one write, as a synchronized update if the terminal supports it.
-    public func draw(_ page: Page) {
+    package func draw(_ page: Page) {
         let text = state.withLock { state -> String? in
             guard state.isOpen else { return nil }
             let lines = page.lines.map { ANSIStyle.text($0, hasColours: hasColours) }

@@ -1,22 +1,22 @@
 import FleetModel
 
 /// The style of a piece of text. Never use colour alone to convey something: a terminal may have no colours.
-public enum Style: Sendable {
+package enum Style: Sendable {
     case plain, strong, dim, good, warning, bad
     /// Foreground and background colours swapped.
     case inverse
 }
 
 /// One line of a screen.
-public struct StyledLine: Sendable, Equatable {
-    public struct Piece: Sendable, Equatable {
-        public var text: String
-        public var style: Style
+package struct StyledLine: Sendable, Equatable {
+    package struct Piece: Sendable, Equatable {
+        package var text: String
+        package var style: Style
     }
 
-    public private(set) var pieces: [Piece] = []
+    package private(set) var pieces: [Piece] = []
 
-    public init() {}
+    package init() {}
     init(_ text: String, _ style: Style = .plain) { append(text, style) }
 
     /// - Parameter text: any text; control characters are escaped.
@@ -26,7 +26,7 @@ public struct StyledLine: Sendable, Equatable {
 
     mutating func append(_ other: StyledLine) { pieces += other.pieces }
 
-    public var text: String { pieces.map(\.text).joined() }
+    package var text: String { pieces.map(\.text).joined() }
     var width: Int { pieces.reduce(0) { $0 + Columns.width($1.text) } }
 
     /// The line cut to a width, with … at the end if something was cut.

@@ -6,7 +6,7 @@ import PostgresClient
 import UnixSignals
 
 /// `gaia top`, from its start to its end.
-public struct TopRun: Sendable {
+package struct TopRun: Sendable {
     private enum Event: Sendable {
         case ledger(Result<LedgerSnapshot, WatchFault>)
         case broker(Result<BrokerSnapshot, WatchFault>)
@@ -25,7 +25,7 @@ public struct TopRun: Sendable {
     private let known: [String]
     private let interval: Duration
 
-    public init(
+    package init(
         amqp: AMQPConfiguration, database: PostgresConfiguration, management: ManagementAddress?, known: [String],
         interval: Duration
     ) {
@@ -46,7 +46,7 @@ public struct TopRun: Sendable {
     /// Draws until the user quits or a signal arrives, then restores the terminal.
     ///
     /// - Throws: ``Screen/TerminalError``.
-    public func draw() async throws {
+    package func draw() async throws {
         let screen = try Screen(environment: ProcessInfo.processInfo.environment)
         defer { screen.close() }
         await withEvents(hasKeys: true) { events in
@@ -74,7 +74,7 @@ public struct TopRun: Sendable {
     /// Returns one frame as plain text. Waits until there are rates, or until a server fails to answer.
     ///
     /// - Returns: the text, and whether both servers have answered.
-    public func once(columns: Int) async -> (text: String, isComplete: Bool) {
+    package func once(columns: Int) async -> (text: String, isComplete: Bool) {
         await withEvents(hasKeys: false) { events in
             var (snapshot, history) = (FleetSnapshot(known: known, startedAt: Self.now), History())
             var count = 0

@@ -1,5 +1,5 @@
 /// The views of `gaia top`.
-public enum TopView: Int, Sendable, CaseIterable {
+package enum TopView: Int, Sendable, CaseIterable {
     case overview, queues, workers, alarms, help
 
     var title: String {
@@ -14,12 +14,12 @@ public enum TopView: Int, Sendable, CaseIterable {
 }
 
 /// The actions that keys trigger.
-public enum TopKey: Sendable, Equatable {
+package enum TopKey: Sendable, Equatable {
     case quit, nextView, help, up, down, pageUp, pageDown, first, last
     case view(TopView)
 
     /// Parses the input of a terminal. It can contain several keys, and an arrow key sends three bytes. Unknown keys are ignored.
-    public static func read(_ bytes: [UInt8]) -> [TopKey] {
+    package static func read(_ bytes: [UInt8]) -> [TopKey] {
         var keys: [TopKey] = []
         var rest = bytes[...]
         while let first = rest.first {
@@ -78,19 +78,19 @@ public enum TopKey: Sendable, Equatable {
 }
 
 /// The current view and its scroll offset.
-public struct TopState: Sendable, Equatable {
-    public var view = TopView.overview
+package struct TopState: Sendable, Equatable {
+    package var view = TopView.overview
     /// The first visible row of the list. A page limits it to ``Page/offsetMax``.
-    public var offset = 0
+    package var offset = 0
     /// The view to return to when help is closed.
     private var before = TopView.overview
 
-    public init() {}
+    package init() {}
 
     /// - Parameters:
     ///   - page: the page on the screen.
     /// - Returns: false if the user quits.
-    public mutating func press(_ key: TopKey, on page: Page?) -> Bool {
+    package mutating func press(_ key: TopKey, on page: Page?) -> Bool {
         let most = page?.offsetMax ?? 0
         let step = max(1, (page?.listed ?? 2) - 1)
         switch key {

@@ -1,5 +1,5 @@
 import PostgresClient
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// The parts of the teachers' pages. They describe behaviour, not feelings.
 extension Classroom {

@@ -8,7 +8,7 @@ import ServiceLifecycle
 import Synchronization
 
 /// The pages of `gaia web`. It connects to the database and the broker only while somebody looks at them.
-public final class Dashboard: Pages, Service {
+package final class Dashboard: Pages, Service {
     /// The paths for signed-in users.
     enum Route: String {
         case overview = "/"
@@ -62,7 +62,7 @@ public final class Dashboard: Pages, Service {
     /// - Parameters:
     ///   - subsystems: those whose queues must exist.
     ///   - definitions: the job types whose payloads this program can check.
-    public init(
+    package init(
         _ http: HTTPConfiguration, _ settings: DashboardSettings, management: ManagementAddress?, subsystems: [String],
         logger: Logger, definitions: @escaping @Sendable () async throws -> [JobDefinition]
     ) throws {
@@ -85,7 +85,7 @@ public final class Dashboard: Pages, Service {
         signIn = try SignIn(http.token, session: settings.session, pool: pool)
     }
 
-    public func run() async throws {
+    package func run() async throws {
         await withDiscardingTaskGroup { group in
             group.addTask { await self.watch.run { await $0.run() } }
             group.addTask {
@@ -101,11 +101,11 @@ public final class Dashboard: Pages, Service {
         }
     }
 
-    public func serves(_ path: String) -> Bool {
+    package func serves(_ path: String) -> Bool {
         Route(rawValue: path) != nil || path == "/sign-in" || path == "/sign-out" || Assets.files[path] != nil
     }
 
-    public func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
+    package func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
         -> PageResponse
     {
         var user: DashboardUser?

@@ -1,17 +1,17 @@
 import FleetModel
 
 /// The settings `dashboard.…`.
-public struct DashboardSettings: SettingGroup {
+package struct DashboardSettings: SettingGroup {
     var hiddenTypes: [String] = []
     var traceURL: String?
     var session: Duration = .seconds(12 * 3_600)
     var timeout: Duration = .seconds(5)
 
-    public init() {}
+    package init() {}
 
-    public static let sections = ["dashboard": "The pages that gaia web serves (docs/dashboard.md)."]
+    package static let sections = ["dashboard": "The pages that gaia web serves (docs/dashboard.md)."]
 
-    public static let settings: [Setting<DashboardSettings>] = [
+    package static let settings: [Setting<DashboardSettings>] = [
         .value(
             "dashboard.hidden_types", \.hiddenTypes, .list, example: "[api.request.v1, mail]",
             "Types and subsystems whose payloads, results and error messages no page shows; all for every type."

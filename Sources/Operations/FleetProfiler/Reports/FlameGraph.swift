@@ -2,7 +2,7 @@
 ///
 /// The SVG is self-contained. An image viewer shows it without interaction. In a browser, you can click a box to zoom in, and
 /// search for functions to highlight them and sum up their samples.
-public struct FlameGraph {
+package struct FlameGraph {
     private struct Box {
         let name: String
         let depth, start, total: Int
@@ -23,7 +23,7 @@ public struct FlameGraph {
     private static let leastShare = 0.0001
 
     /// - Parameter title: the name of the process, and how long it was sampled.
-    public init(_ stacks: FoldedStacks, title: String) {
+    package init(_ stacks: FoldedStacks, title: String) {
         var boxes: [Box] = []
         let tree = CallTree(stacks)
         let least = max(1, Int((Double(tree.total) * Self.leastShare).rounded(.up)))
@@ -43,7 +43,7 @@ public struct FlameGraph {
     }
 
     /// The whole file.
-    public var svg: String {
+    package var svg: String {
         let height = Self.headHeight + (depth + 1) * Self.rowHeight + 2 * Self.margin
         var svg = """
             <?xml version="1.0" encoding="UTF-8"?>

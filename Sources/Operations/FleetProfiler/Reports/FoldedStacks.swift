@@ -11,22 +11,22 @@
 
 /// Stacks with their number of samples, in the text format of `stackcollapse-perf.pl`, inferno and speedscope: one line for each
 /// stack, with its frames from the outermost to the innermost, separated by semicolons, then a space and the count.
-public struct FoldedStacks: Sendable, Equatable {
-    public struct Stack: Sendable, Equatable {
-        public let frames: [String]
-        public let count: Int
+package struct FoldedStacks: Sendable, Equatable {
+    package struct Stack: Sendable, Equatable {
+        package let frames: [String]
+        package let count: Int
 
-        public init(_ frames: [String], _ count: Int) { (self.frames, self.count) = (frames, count) }
+        package init(_ frames: [String], _ count: Int) { (self.frames, self.count) = (frames, count) }
     }
 
-    public var stacks: [Stack]
+    package var stacks: [Stack]
 
-    public init(_ stacks: [Stack]) { self.stacks = stacks }
+    package init(_ stacks: [Stack]) { self.stacks = stacks }
 
     /// Parses the text. Empty lines are ignored.
     ///
     /// - Throws: ``FoldedError``
-    public init(parsing text: String) throws(FoldedError) {
+    package init(parsing text: String) throws(FoldedError) {
         stacks = []
         var total = 0
         for (index, line) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {
@@ -44,17 +44,17 @@ public struct FoldedStacks: Sendable, Equatable {
         }
     }
 
-    public var samples: Int { stacks.reduce(0) { $0 + $1.count } }
+    package var samples: Int { stacks.reduce(0) { $0 + $1.count } }
 
     /// The samples of a function, over all call paths.
-    public struct Function: Sendable, Equatable {
-        public let name: String
+    package struct Function: Sendable, Equatable {
+        package let name: String
         /// `own` counts samples in the function itself, `total` also those in functions that it called.
-        public let own, total: Int
+        package let own, total: Int
     }
 
     /// All functions, sorted by their own samples, the hottest first. The outermost frame is the thread and does not count.
-    public var functions: [Function] {
+    package var functions: [Function] {
         var own: [String: Int] = [:]
         var total: [String: Int] = [:]
         for stack in stacks {
@@ -70,8 +70,8 @@ public struct FoldedStacks: Sendable, Equatable {
 }
 
 /// An invalid line in the text.
-public struct FoldedError: Error, Equatable, CustomStringConvertible {
-    public let line: Int
-    public let reason: String
-    public var description: String { "line \(line) is not a valid stack, such as 'outer;inner 12': \(reason)" }
+package struct FoldedError: Error, Equatable, CustomStringConvertible {
+    package let line: Int
+    package let reason: String
+    package var description: String { "line \(line) is not a valid stack, such as 'outer;inner 12': \(reason)" }
 }

@@ -1,18 +1,18 @@
 /// Measurements of processes over time. `gaia profile growth` writes them next to its report and can read them again.
-public struct GrowthRecord: Codable, Sendable, Equatable {
+package struct GrowthRecord: Codable, Sendable, Equatable {
     /// One measurement of a process.
-    public struct Sample: Codable, Sendable, Equatable {
+    package struct Sample: Codable, Sendable, Equatable {
         /// The time since the first sample.
-        public let seconds: Double
+        package let seconds: Double
         /// When the process started, in seconds since 1970. If it changes, the process was restarted.
-        public let startedAt: Double
+        package let startedAt: Double
         /// In bytes.
-        public let resident, heap: Int
-        public let descriptors, threads: Int
+        package let resident, heap: Int
+        package let descriptors, threads: Int
         /// Jobs that it has finished since it started, with any outcome.
-        public let jobs: Int
+        package let jobs: Int
 
-        public init(
+        package init(
             seconds: Double, startedAt: Double, resident: Int, heap: Int, descriptors: Int, threads: Int, jobs: Int
         ) {
             (self.seconds, self.startedAt, self.jobs) = (seconds, startedAt, jobs)
@@ -28,11 +28,11 @@ public struct GrowthRecord: Codable, Sendable, Equatable {
         }
     }
 
-    public struct Process: Codable, Sendable, Equatable {
-        public let name: String
-        public var samples: [Sample]
+    package struct Process: Codable, Sendable, Equatable {
+        package let name: String
+        package var samples: [Sample]
 
-        public init(name: String, samples: [Sample] = []) { (self.name, self.samples) = (name, samples) }
+        package init(name: String, samples: [Sample] = []) { (self.name, self.samples) = (name, samples) }
 
         enum CodingKeys: String, CodingKey {
             case name
@@ -40,16 +40,16 @@ public struct GrowthRecord: Codable, Sendable, Equatable {
         }
     }
 
-    public var processes: [Process]
+    package var processes: [Process]
 
-    public init(_ processes: [Process]) { self.processes = processes }
+    package init(_ processes: [Process]) { self.processes = processes }
 }
 
 /// The measured quantities.
-public enum GrowthMeasure: String, CaseIterable, Sendable {
+package enum GrowthMeasure: String, CaseIterable, Sendable {
     case resident, heap, descriptors, threads
 
-    public var title: String {
+    package var title: String {
         switch self {
         case .resident: "resident memory"
         case .heap: "heap in use"
@@ -79,43 +79,43 @@ public enum GrowthMeasure: String, CaseIterable, Sendable {
 /// allocator creates its areas. A straight line is fitted to the rest, over the number of finished jobs, or over time if there
 /// were few. The quantity grows or shrinks if the slope is more than twice its standard error and the total change is large
 /// enough.
-public struct Growth: Sendable, Equatable {
-    public enum Verdict: Sendable, Equatable {
+package struct Growth: Sendable, Equatable {
+    package enum Verdict: Sendable, Equatable {
         case tooFewSamples
         case flat
         case grows
         case shrinks
     }
 
-    public enum Per: Sendable, Equatable {
+    package enum Per: Sendable, Equatable {
         case thousandJobs
         case hour
     }
 
-    public let measure: GrowthMeasure
-    public let verdict: Verdict
-    public let per: Per
+    package let measure: GrowthMeasure
+    package let verdict: Verdict
+    package let per: Per
     /// In bytes, descriptors or threads, per 1,000 jobs or per hour. `uncertainty` is twice the standard error.
-    public let slope, uncertainty: Double
+    package let slope, uncertainty: Double
     /// The standard error itself.
-    public let slopeError: Double
+    package let slopeError: Double
     /// The end of the warm-up, in seconds since the first sample.
-    public let from: Double
+    package let from: Double
     /// The points of the fitted line, for drawing: seconds and value.
     let line: [(x: Double, y: Double)]
 
-    public static func == (left: Growth, right: Growth) -> Bool {
+    package static func == (left: Growth, right: Growth) -> Bool {
         left.measure == right.measure && left.verdict == right.verdict && left.per == right.per
             && left.slope == right.slope && left.slopeError == right.slopeError && left.from == right.from
     }
 
     /// The share of the time that is ignored.
-    public static let warmUpShare = 0.2
-    public static let samplesMin = 10
+    package static let warmUpShare = 0.2
+    package static let samplesMin = 10
     /// With fewer jobs, the slope is calculated over time.
-    public static let jobsMin = 1_000
+    package static let jobsMin = 1_000
 
-    public init(_ measure: GrowthMeasure, of process: GrowthRecord.Process) {
+    package init(_ measure: GrowthMeasure, of process: GrowthRecord.Process) {
         self.measure = measure
         let alive = process.samples.filter { $0.startedAt == process.samples.last?.startedAt }
         let (first, last) = (alive.first?.seconds ?? 0, alive.last?.seconds ?? 0)
@@ -144,7 +144,7 @@ public struct Growth: Sendable, Equatable {
     }
 
     /// The result as text, as in `grows by 12.0 ± 0.4 KiB per 1,000 jobs`.
-    public var words: String {
+    package var words: String {
         func amount(_ value: Double) -> String { Markup.number(measure.isMemory ? value / 1_024 : value) }
         let unit = measure.isMemory ? " KiB" : ""
         let base = per == .thousandJobs ? "1,000 jobs" : "hour"

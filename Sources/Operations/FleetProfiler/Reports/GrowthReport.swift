@@ -1,13 +1,13 @@
 /// A report about the growth of processes, as one HTML file with embedded SVG plots. The benchmarks use gnuplot for their plots,
 /// but this report is created on the machines of the fleet, which do not have it. The SVG plots also show values on hover.
-public struct GrowthReport {
+package struct GrowthReport {
     private let record: GrowthRecord
     private let title: String
 
-    public init(_ record: GrowthRecord, title: String) { (self.record, self.title) = (record, title) }
+    package init(_ record: GrowthRecord, title: String) { (self.record, self.title) = (record, title) }
 
     /// The whole file.
-    public var html: String {
+    package var html: String {
         let plots = GrowthMeasure.allCases.map { measure in
             let unit = measure.isMemory ? ", MB" : ""
             return TimePlot(

@@ -1,12 +1,12 @@
 /// A straight line fitted to points by least squares.
-public struct StraightLine: Sendable, Equatable {
-    public let slope, intercept: Double
+package struct StraightLine: Sendable, Equatable {
+    package let slope, intercept: Double
     /// The standard error of the slope. Successive measurements of a process are correlated, so it uses the effective number of
     /// independent points: n·(1 − r)/(1 + r), where r is the lag-1 autocorrelation of the residuals.
-    public let slopeError: Double
+    package let slopeError: Double
 
     /// - Returns: nil for fewer than three points, or if all have the same x.
-    public init?(_ points: [(x: Double, y: Double)]) {
+    package init?(_ points: [(x: Double, y: Double)]) {
         guard points.count >= 3 else { return nil }
         let count = Double(points.count)
         let (meanX, meanY) = (points.reduce(0) { $0 + $1.x } / count, points.reduce(0) { $0 + $1.y } / count)
@@ -24,5 +24,5 @@ public struct StraightLine: Sendable, Equatable {
         slopeError = (squares / ((independent - 2) * spread)).squareRoot()
     }
 
-    public func y(at x: Double) -> Double { intercept + slope * x }
+    package func y(at x: Double) -> Double { intercept + slope * x }
 }

@@ -1,7 +1,7 @@
 import CurlClient
 import FleetHTTP
 import FleetModel
-import MemorySubsystem
+import MemoryFeature
 
 /// The tools for memories, as the model sees them. Sessions with the same access token share their memories.
 struct MemoryTools: Sendable {

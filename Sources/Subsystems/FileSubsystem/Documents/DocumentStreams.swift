@@ -11,11 +11,11 @@
 ///
 /// Documents are not trusted. Nesting, names, tags and selections have limits, and entities are refused. Numbers are never
 /// converted, so none is too large.
-public enum DocumentStreams {}
+package enum DocumentStreams {}
 
 /// Why a document, pointer or XPath cannot be used.
-public struct DocumentError: Error, Sendable, Equatable, CustomStringConvertible {
-    public enum Kind: String, Sendable {
+package struct DocumentError: Error, Sendable, Equatable, CustomStringConvertible {
+    package enum Kind: String, Sendable {
         /// The syntax is wrong.
         case malformed
         /// It nests deeper than allowed.
@@ -26,10 +26,10 @@ public struct DocumentError: Error, Sendable, Equatable, CustomStringConvertible
         case refused
     }
 
-    public let kind: Kind
-    public let description: String
+    package let kind: Kind
+    package let description: String
 
-    public init(_ kind: Kind, _ description: String) {
+    package init(_ kind: Kind, _ description: String) {
         self.kind = kind
         self.description = description
     }

@@ -1,16 +1,16 @@
 /// Finds the value at a pointer in each line of NDJSON (one JSON document per line). Blank lines are skipped.
-public struct JSONLines: Sendable {
+package struct JSONLines: Sendable {
     /// Limits and options.
-    public struct Bounds: Sendable, Hashable {
+    package struct Bounds: Sendable, Hashable {
         /// Maximum number of values returned.
-        public var valuesMax: Int
+        package var valuesMax: Int
         /// Maximum size of all values together, in bytes.
-        public var bytesMax: Int
-        public var depthMax: Int
+        package var bytesMax: Int
+        package var depthMax: Int
         /// Whether to count and skip lines that are not valid JSON. Otherwise such a line is an error.
-        public var skipsMalformed: Bool
+        package var skipsMalformed: Bool
 
-        public init(valuesMax: Int, bytesMax: Int, depthMax: Int, skipsMalformed: Bool) {
+        package init(valuesMax: Int, bytesMax: Int, depthMax: Int, skipsMalformed: Bool) {
             self.valuesMax = valuesMax
             self.bytesMax = bytesMax
             self.depthMax = depthMax
@@ -19,15 +19,15 @@ public struct JSONLines: Sendable {
     }
 
     /// The values found, in order, as compact JSON.
-    public private(set) var values: [String] = []
+    package private(set) var values: [String] = []
     /// Lines read, not counting blank ones.
-    public private(set) var lines = 0
+    package private(set) var lines = 0
     /// Lines without the value.
-    public private(set) var missing = 0
+    package private(set) var missing = 0
     /// Lines that are not valid JSON.
-    public private(set) var malformed = 0
+    package private(set) var malformed = 0
     /// The start of the first unread line, in bytes from the start of the stream. Continue reading there.
-    public private(set) var nextOffset = 0
+    package private(set) var nextOffset = 0
 
     private let pointer: JSONPointer
     private let bounds: Bounds
@@ -40,7 +40,7 @@ public struct JSONLines: Sendable {
     /// Whether the rest of this line is skipped.
     private var isSkipping = false
 
-    public init(_ pointer: JSONPointer, _ bounds: Bounds) {
+    package init(_ pointer: JSONPointer, _ bounds: Bounds) {
         self.pointer = pointer
         self.bounds = bounds
         scanner = Self.scanner(pointer, bounds, bounds.bytesMax)
@@ -53,7 +53,7 @@ public struct JSONLines: Sendable {
     }
 
     /// - Returns: true if the limit on values has been reached.
-    public mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
+    package mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
         var rest = piece.assumingMemoryBound(to: UInt8.self)
         while !isFull, let end = rest.firstIndex(of: 0x0A) {
             try feedLine(UnsafeBufferPointer(rebasing: rest[..<end]))
@@ -68,7 +68,7 @@ public struct JSONLines: Sendable {
     }
 
     /// Call this at the end of the stream, unless ``feed(_:)`` returned true.
-    public mutating func finish() throws(DocumentError) {
+    package mutating func finish() throws(DocumentError) {
         if !isFull { try endLine() }
     }
 

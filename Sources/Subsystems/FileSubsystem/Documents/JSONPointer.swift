@@ -1,5 +1,5 @@
 /// A JSON pointer (RFC 6901), such as `/packages/0/name`. The empty pointer selects the whole document.
-public struct JSONPointer: Sendable, Hashable {
+package struct JSONPointer: Sendable, Hashable {
     /// One part of a pointer: the name of a member, or the index of an array element.
     struct Token: Sendable, Hashable {
         /// UTF-8, unescaped.
@@ -10,9 +10,9 @@ public struct JSONPointer: Sendable, Hashable {
 
     let tokens: [Token]
 
-    public static let tokensMax = 64
+    package static let tokensMax = 64
 
-    public init(_ text: String) throws(DocumentError) {
+    package init(_ text: String) throws(DocumentError) {
         guard text.isEmpty || text.utf8.first == UInt8(ascii: "/") else {
             throw DocumentError(.malformed, "a JSON pointer must be empty or start with '/', such as /packages/0/name")
         }

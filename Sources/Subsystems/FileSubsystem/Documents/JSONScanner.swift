@@ -1,5 +1,5 @@
 /// The kinds of JSON values.
-public enum JSONKind: String, Sendable, Codable {
+package enum JSONKind: String, Sendable, Codable {
     case object, array, string, number, boolean, null
 }
 

@@ -128,14 +128,14 @@ struct JSONSelection: JSONSink, Sendable {
 }
 
 /// A value that was found in a document.
-public struct JSONFinding: Sendable, Hashable {
-    public let kind: JSONKind
+package struct JSONFinding: Sendable, Hashable {
+    package let kind: JSONKind
     /// JSON without white space between tokens. Numbers and strings are unchanged.
-    public let json: String
+    package let json: String
 }
 
 /// Finds the value at a pointer in a document.
-public struct JSONReader: Sendable {
+package struct JSONReader: Sendable {
     private var scanner: JSONScanner<JSONSelection>
     private var isAtStart = true
 
@@ -143,16 +143,16 @@ public struct JSONReader: Sendable {
     ///   - bytesMax: the limit on the size of the value, as compact JSON.
     ///   - depthMax: the limit on the nesting of arrays and objects.
     ///   - readsToEnd: whether to check the rest of the document after the value was found.
-    public init(_ pointer: JSONPointer, bytesMax: Int, depthMax: Int, readsToEnd: Bool = false) {
+    package init(_ pointer: JSONPointer, bytesMax: Int, depthMax: Int, readsToEnd: Bool = false) {
         scanner = JSONScanner(
             JSONSelection(pointer, bytesMax: bytesMax, readsToEnd: readsToEnd), depthMax: depthMax)
     }
 
     /// Bytes read.
-    public var bytes: Int { scanner.offset }
+    package var bytes: Int { scanner.offset }
 
     /// - Returns: true if the reader needs no more.
-    public mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
+    package mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
         if isAtStart {
             isAtStart = false
             // UTF-16 and UTF-32 start like this. The scanner would only report an unexpected byte.
@@ -170,7 +170,7 @@ public struct JSONReader: Sendable {
     /// Call this at the end, even if ``feed(_:)`` returned true.
     ///
     /// - Returns: nil if the document has no such value.
-    public mutating func finish() throws(DocumentError) -> JSONFinding? {
+    package mutating func finish() throws(DocumentError) -> JSONFinding? {
         if !scanner.sink.isSatisfied { try scanner.finish() }
         guard let kind = scanner.sink.kind, scanner.sink.isWhole else { return nil }
         return JSONFinding(kind: kind, json: String(decoding: scanner.sink.text, as: UTF8.self))

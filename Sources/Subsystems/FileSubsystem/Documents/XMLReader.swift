@@ -6,25 +6,25 @@ import CFiles
 /// that it reads, and a document can have a million of them, so its allocator has a limit. A document type declaration is
 /// skipped, because real documents have them. If it declares an entity, the document is refused. So there is nothing to
 /// expand, and no other file is ever opened.
-public struct XMLReader: ~Copyable, @unchecked Sendable {
+package struct XMLReader: ~Copyable, @unchecked Sendable {
     // Sendable: only this reader uses the engine, and Expat can be used from any thread.
 
     /// Limits and options.
-    public struct Bounds: Sendable, Hashable {
-        public var findingsMax: Int
+    package struct Bounds: Sendable, Hashable {
+        package var findingsMax: Int
         /// How many matches to skip.
-        public var skip: Int
+        package var skip: Int
         /// Maximum size of all findings together, in bytes.
-        public var bytesMax: Int
-        public var depthMax: Int
+        package var bytesMax: Int
+        package var depthMax: Int
         /// Whether to return elements as markup too.
-        public var wantsMarkup: Bool
+        package var wantsMarkup: Bool
         /// Whether to read to the end of the document, to check it and to count all matches.
-        public var readsToEnd: Bool
+        package var readsToEnd: Bool
         /// The memory limit of Expat, in bytes. A single tag must fit in it too.
-        public var parserBytesMax: Int
+        package var parserBytesMax: Int
 
-        public init(
+        package init(
             findingsMax: Int, skip: Int = 0, bytesMax: Int, depthMax: Int, wantsMarkup: Bool = false,
             readsToEnd: Bool = false, parserBytesMax: Int = 8 << 20
         ) {
@@ -43,23 +43,23 @@ public struct XMLReader: ~Copyable, @unchecked Sendable {
 
     private let engine: Engine
 
-    public init(_ path: XPath, _ bounds: Bounds) throws(DocumentError) { engine = try Engine(path, bounds) }
+    package init(_ path: XPath, _ bounds: Bounds) throws(DocumentError) { engine = try Engine(path, bounds) }
 
-    public var findings: [XMLFinding] { engine.selection.findings }
+    package var findings: [XMLFinding] { engine.selection.findings }
     /// The number of matches so far, including the skipped ones.
-    public var matches: Int { engine.selection.matches }
+    package var matches: Int { engine.selection.matches }
     /// Bytes read.
-    public var bytes: Int64 { engine.bytes }
+    package var bytes: Int64 { engine.bytes }
 
     /// - Returns: true if the reader needs no more.
-    public mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
+    package mutating func feed(_ piece: UnsafeRawBufferPointer) throws(DocumentError) -> Bool {
         if engine.isSatisfied { return true }
         try engine.parse(piece, isLast: false)
         return engine.isSatisfied
     }
 
     /// Call this at the end of the document.
-    public mutating func finish() throws(DocumentError) {
+    package mutating func finish() throws(DocumentError) {
         if !engine.isSatisfied { try engine.parse(UnsafeRawBufferPointer(start: nil, count: 0), isLast: true) }
     }
 }

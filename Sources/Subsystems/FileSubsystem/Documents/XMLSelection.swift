@@ -1,13 +1,13 @@
 /// A match of an XPath.
-public struct XMLFinding: Sendable, Hashable {
+package struct XMLFinding: Sendable, Hashable {
     /// The element's name, or `@` and the attribute's name.
-    public let name: String
+    package let name: String
     /// The attribute's value, the text of the element and its descendants, or one text node.
-    public let text: String
+    package let text: String
     /// The element's attributes; empty for an attribute.
-    public let attributes: [String: String]
+    package let attributes: [String: String]
     /// The element as markup, if requested.
-    public let xml: String?
+    package let xml: String?
 }
 
 /// Keeps what an XPath matches. It does not keep the rest of the document, only the current position.

@@ -12,7 +12,7 @@
 /// ```
 ///
 /// Names are compared as written, including their prefix. A step can have several predicates.
-public struct XPath: Sendable, Hashable {
+package struct XPath: Sendable, Hashable {
     enum Predicate: Sendable, Hashable {
         case position(Int)
         case hasAttribute(String)
@@ -49,10 +49,10 @@ public struct XPath: Sendable, Hashable {
     /// The number of counters needed: one for each position in a predicate.
     let counters: Int
 
-    public static let stepsMax = 32
-    public static let predicatesMax = 8
+    package static let stepsMax = 32
+    package static let predicatesMax = 8
 
-    public init(_ text: String) throws(DocumentError) {
+    package init(_ text: String) throws(DocumentError) {
         var reader = XPathReader(text)
         (steps, target) = try reader.path()
         counters = steps.reduce(0) { $0 + $1.counterCount }

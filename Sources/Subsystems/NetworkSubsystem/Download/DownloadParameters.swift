@@ -3,28 +3,28 @@ import FleetModel
 import RootedFiles
 
 /// The parameters of `network.download.v1`.
-public struct DownloadParameters: JobParameters {
-    public static let type: JobType = "network.download.v1"
-    public static let outputSchema = JSONSchema.inferred(from: DownloadOutput.self)
+package struct DownloadParameters: JobParameters {
+    package static let type: JobType = "network.download.v1"
+    package static let outputSchema = JSONSchema.inferred(from: DownloadOutput.self)
 
     /// `http://` or `https://`.
-    public var url: String
+    package var url: String
     /// The path of the downloaded file: a root's name, a colon, and a path under the root.
-    public var path: String
+    package var path: String
     /// Sent with each request, such as `Authorization`.
-    public var headers: [String: String]?
+    package var headers: [String: String]?
     /// `sha256:`, `sha512:` or `md5:` and the digest in hexadecimal.
-    public var checksum: String?
+    package var checksum: String?
     /// The expected size, in bytes.
-    public var size: Int64?
+    package var size: Int64?
     /// The bandwidth limit of this download.
-    public var bytesPerSecond: Int?
+    package var bytesPerSecond: Int?
     /// What to do if the file already exists; `replace` when absent.
-    public var ifExists: ExistingFile?
+    package var ifExists: ExistingFile?
     /// The time limit for one attempt, 1,000 to 900,000; 600,000 when absent. The next attempt resumes the download.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
 
-    public enum ExistingFile: String, Codable, Sendable, CaseIterable {
+    package enum ExistingFile: String, Codable, Sendable, CaseIterable {
         case replace
         /// The job succeeds without a download, if the file matches `checksum` and `size`.
         case keep
@@ -39,13 +39,13 @@ public struct DownloadParameters: JobParameters {
         case timeoutMilliseconds = "timeout_ms"
     }
 
-    public static let timeoutMillisecondsDefault = 600_000
+    package static let timeoutMillisecondsDefault = 600_000
     /// Half of the time that RabbitMQ allows for settling a delivery.
-    public static let timeoutMillisecondsMax = 900_000
-    public static let bytesPerSecondRange = 1_024...10_000_000_000
+    package static let timeoutMillisecondsMax = 900_000
+    package static let bytesPerSecondRange = 1_024...10_000_000_000
     static let headersMax = 64
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "url": .string(description: "http:// or https://", format: "uri", lengthMax: CurlRequest.maxURLBytes),
             "path": .string(
@@ -65,7 +65,7 @@ public struct DownloadParameters: JobParameters {
                 min: 1_000, max: timeoutMillisecondsMax),
         ], required: ["url", "path"])
 
-    public init(
+    package init(
         url: String, path: String, headers: [String: String]? = nil, checksum: String? = nil, size: Int64? = nil,
         bytesPerSecond: Int? = nil, ifExists: ExistingFile? = nil, timeoutMilliseconds: Int? = nil
     ) {
@@ -79,7 +79,7 @@ public struct DownloadParameters: JobParameters {
         self.timeoutMilliseconds = timeoutMilliseconds
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         _ = try host()
         _ = try target()
         if let checksum, Checksum(checksum) == nil {
@@ -155,23 +155,23 @@ struct Checksum: Sendable, Equatable {
 }
 
 /// The output of `network.download.v1`.
-public struct DownloadOutput: Codable, Sendable {
-    public let path: String
-    public let bytes: Int64
-    public let sha256: String
+package struct DownloadOutput: Codable, Sendable {
+    package let path: String
+    package let bytes: Int64
+    package let sha256: String
     /// `downloaded`; `kept`: the file already existed; `repeated`: an earlier attempt had downloaded it.
-    public let status: String
+    package let status: String
     /// Bytes that were not downloaded again after an interruption, in this attempt or an earlier one.
-    public let resumedBytes: Int64
+    package let resumedBytes: Int64
     /// The number of requests in this attempt.
-    public let requests: Int
+    package let requests: Int
     /// The URL of the file after redirects.
-    public let finalURL: String?
-    public let etag: String?
-    public let lastModified: String?
+    package let finalURL: String?
+    package let etag: String?
+    package let lastModified: String?
     /// The time for receiving in this attempt, without the checksum.
-    public let transferMilliseconds: Int64
-    public let bytesPerSecond: Int64
+    package let transferMilliseconds: Int64
+    package let bytesPerSecond: Int64
 
     enum CodingKeys: String, CodingKey {
         case path, bytes, sha256, status, requests, etag

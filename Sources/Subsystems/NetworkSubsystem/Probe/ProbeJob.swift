@@ -2,23 +2,23 @@ import FleetModel
 import NetworkClient
 
 /// The parameters of `network.probe.v1`.
-public struct ProbeParameters: JobParameters {
-    public static let type: JobType = "network.probe.v1"
-    public static let outputSchema = JSONSchema.inferred(from: ProbeOutput.self)
+package struct ProbeParameters: JobParameters {
+    package static let type: JobType = "network.probe.v1"
+    package static let outputSchema = JSONSchema.inferred(from: ProbeOutput.self)
 
     /// A name or an address.
-    public var host: String
-    public var port: Int
+    package var host: String
+    package var port: Int
     /// Whether to make a TLS handshake. When absent, only on port 443.
-    public var tls: Bool?
+    package var tls: Bool?
     /// The name for SNI and for checking the certificate; the host when absent.
-    public var serverName: String?
+    package var serverName: String?
     /// The time limit for the whole probe, 1 to 60,000; 10,000 when absent.
-    public var timeoutMilliseconds: Int?
+    package var timeoutMilliseconds: Int?
     /// What the job needs to succeed. With `nothing`, the default, it succeeds even if the host cannot be reached.
-    public var require: Requirement?
+    package var require: Requirement?
 
-    public enum Requirement: String, Codable, Sendable, CaseIterable {
+    package enum Requirement: String, Codable, Sendable, CaseIterable {
         case nothing
         /// The connection succeeded.
         case connected
@@ -32,10 +32,10 @@ public struct ProbeParameters: JobParameters {
         case timeoutMilliseconds = "timeout_ms"
     }
 
-    public static let timeoutMillisecondsDefault = 10_000
-    public static let timeoutMillisecondsMax = 60_000
+    package static let timeoutMillisecondsDefault = 10_000
+    package static let timeoutMillisecondsMax = 60_000
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "host": .string(description: "a name or an address", lengthMax: 254),
             "port": .integer(min: 1, max: 65_535),
@@ -51,7 +51,7 @@ public struct ProbeParameters: JobParameters {
                 values: Requirement.allCases.map(\.rawValue)),
         ], required: ["host", "port"])
 
-    public init(
+    package init(
         host: String, port: Int, tls: Bool? = nil, serverName: String? = nil, timeoutMilliseconds: Int? = nil,
         require: Requirement? = nil
     ) {
@@ -63,7 +63,7 @@ public struct ProbeParameters: JobParameters {
         self.require = require
     }
 
-    public func validate() throws(InvalidParameters) {
+    package func validate() throws(InvalidParameters) {
         guard (1...65_535).contains(port) else { throw InvalidParameters("'port' must be from 1 to 65535") }
         try Self.check(host, "host")
         if let serverName { try Self.check(serverName, "server_name") }
@@ -86,21 +86,21 @@ public struct ProbeParameters: JobParameters {
 }
 
 /// The output of `network.probe.v1`.
-public struct ProbeOutput: Codable, Sendable {
-    public struct Certificate: Codable, Sendable {
-        public let subject: String
-        public let issuer: String
+package struct ProbeOutput: Codable, Sendable {
+    package struct Certificate: Codable, Sendable {
+        package let subject: String
+        package let issuer: String
         /// Names and addresses, at most 100 of them.
-        public let names: [String]
+        package let names: [String]
         /// How many names it has in all.
-        public let nameCount: Int
+        package let nameCount: Int
         /// A time in RFC 3339 format.
-        public let notBefore: String?
-        public let notAfter: String?
+        package let notBefore: String?
+        package let notAfter: String?
         /// Whole days until it expires, by this worker's clock; negative if it has expired.
-        public let daysLeft: Int?
+        package let daysLeft: Int?
         /// SHA-256 of the certificate, in hexadecimal.
-        public let fingerprint: String
+        package let fingerprint: String
 
         enum CodingKeys: String, CodingKey {
             case subject, issuer, names, fingerprint
@@ -111,16 +111,16 @@ public struct ProbeOutput: Codable, Sendable {
         }
     }
 
-    public struct TLS: Codable, Sendable {
-        public let version: String?
-        public let cipher: String?
-        public let handshakeMilliseconds: Double?
+    package struct TLS: Codable, Sendable {
+        package let version: String?
+        package let cipher: String?
+        package let handshakeMilliseconds: Double?
         /// Whether the certificate is valid for the name.
-        public let verified: Bool
+        package let verified: Bool
         /// Why it is not valid, or why the handshake failed.
-        public let flaw: String?
-        public let certificate: Certificate?
-        public let chainLength: Int
+        package let flaw: String?
+        package let certificate: Certificate?
+        package let chainLength: Int
 
         enum CodingKeys: String, CodingKey {
             case version, cipher, verified, flaw, certificate
@@ -129,17 +129,17 @@ public struct ProbeOutput: Codable, Sendable {
         }
     }
 
-    public let host: String
-    public let port: Int
+    package let host: String
+    package let port: Int
     /// Whether the connection succeeded.
-    public let reachable: Bool
+    package let reachable: Bool
     /// The connected address, or the last one tried.
-    public let address: String?
+    package let address: String?
     /// Why the connection failed.
-    public let error: String?
-    public let resolveMilliseconds: Double
-    public let connectMilliseconds: Double?
-    public let tls: TLS?
+    package let error: String?
+    package let resolveMilliseconds: Double
+    package let connectMilliseconds: Double?
+    package let tls: TLS?
 
     enum CodingKeys: String, CodingKey {
         case host, port, reachable, address, error, tls

@@ -3,21 +3,21 @@ import FoundationEssentials
 import NetworkClient
 
 /// The parameters of `network.resolve.v1`.
-public struct ResolveParameters: JobParameters {
-    public static let type: JobType = "network.resolve.v1"
-    public static let outputSchema = JSONSchema.inferred(from: ResolveOutput.self)
+package struct ResolveParameters: JobParameters {
+    package static let type: JobType = "network.resolve.v1"
+    package static let outputSchema = JSONSchema.inferred(from: ResolveOutput.self)
 
     /// An absolute name. For PTR records it can also be an address.
-    public var name: String
+    package var name: String
     /// The record types to look up; A and AAAA when absent.
-    public var types: [String]?
+    package var types: [String]?
     /// Whether to ignore the cached answer, and replace it; false when absent.
-    public var fresh: Bool?
+    package var fresh: Bool?
 
-    public static let typesDefault: [DNSRecordType] = [.a, .aaaa]
+    package static let typesDefault: [DNSRecordType] = [.a, .aaaa]
     static let typesMax = DNSRecordType.allCases.count
 
-    public static let schema = JSONSchema.object(
+    package static let schema = JSONSchema.object(
         [
             "name": .string(description: "an absolute name; for PTR records also an address", lengthMax: 254),
             "types": .array(
@@ -26,13 +26,13 @@ public struct ResolveParameters: JobParameters {
             "fresh": .boolean(description: "ignore the cached answer; false when absent"),
         ], required: ["name"])
 
-    public init(name: String, types: [String]? = nil, fresh: Bool? = nil) {
+    package init(name: String, types: [String]? = nil, fresh: Bool? = nil) {
         self.name = name
         self.types = types
         self.fresh = fresh
     }
 
-    public func validate() throws(InvalidParameters) { _ = try questions() }
+    package func validate() throws(InvalidParameters) { _ = try questions() }
 
     func questions() throws(InvalidParameters) -> [DNSQuestion] {
         var questions: [DNSQuestion] = []
@@ -68,17 +68,17 @@ public struct ResolveParameters: JobParameters {
 }
 
 /// The output of `network.resolve.v1`.
-public struct ResolveOutput: Codable, Sendable {
-    public struct Record: Codable, Sendable {
+package struct ResolveOutput: Codable, Sendable {
+    package struct Record: Codable, Sendable {
         /// The record's own name: the requested one, or one that an alias points to.
-        public let name: String
-        public let type: String
+        package let name: String
+        package let type: String
         /// The TTL that the server sent.
-        public let ttlSeconds: Int
+        package let ttlSeconds: Int
         /// In the format of zone files.
-        public let value: String
+        package let value: String
         /// For a TXT record that is not UTF-8: its bytes in Base64. `value` then has U+FFFD in place of invalid bytes.
-        public let valueBase64: String?
+        package let valueBase64: String?
 
         enum CodingKeys: String, CodingKey {
             case name, type, value
@@ -87,18 +87,18 @@ public struct ResolveOutput: Codable, Sendable {
         }
     }
 
-    public struct Answer: Codable, Sendable {
-        public let type: String
+    package struct Answer: Codable, Sendable {
+        package let type: String
         /// `found`; `no_data`: the name has no record of this type; `no_name`: the name does not exist.
-        public let status: String
+        package let status: String
         /// First the aliases, then the requested records.
-        public let records: [Record]
+        package let records: [Record]
         /// The name that the last alias points to.
-        public let canonicalName: String
+        package let canonicalName: String
         /// Whether the answer came from the cache.
-        public let cached: Bool
+        package let cached: Bool
         /// How much longer the answer stays in the cache; 0 if it is not cached.
-        public let remainingSeconds: Int
+        package let remainingSeconds: Int
 
         enum CodingKeys: String, CodingKey {
             case type, status, records, cached
@@ -126,9 +126,9 @@ public struct ResolveOutput: Codable, Sendable {
         }
     }
 
-    public let name: String
-    public let answers: [Answer]
-    public let durationMilliseconds: Int64
+    package let name: String
+    package let answers: [Answer]
+    package let durationMilliseconds: Int64
 
     enum CodingKeys: String, CodingKey {
         case name, answers

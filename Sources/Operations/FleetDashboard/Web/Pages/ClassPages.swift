@@ -1,7 +1,7 @@
 import FleetHTTP
 import FleetStore
 import PostgresClient
-import UsabilitySubsystem
+import UsabilityFeature
 
 /// The pages for teachers. All their data comes through ``classrooms``, which knows whose classes they are.
 extension PageContext {

@@ -1,0 +1,113 @@
+/// One address of a broker.
+package struct AMQPEndpoint: Sendable, Hashable, CustomStringConvertible {
+    package var host: String
+    package var port: Int
+    package var tls: Bool
+
+    package init(host: String, port: Int, tls: Bool = false) {
+        self.host = host
+        self.port = port
+        self.tls = tls
+    }
+
+    package var description: String {
+        "\(tls ? "amqps" : "amqp")://\(host.contains(":") ? "[\(host)]" : host):\(port)"
+    }
+}
+
+/// How long to wait before reconnecting: a random time between zero and a ceiling that doubles with each attempt (full jitter).
+package struct AMQPBackoff: Sendable, Hashable {
+    /// Ceiling of the first wait.
+    package var initial: Duration
+    /// Highest ceiling.
+    package var max: Duration
+
+    package init(initial: Duration = .milliseconds(100), max: Duration = .seconds(10)) {
+        self.initial = initial
+        self.max = max
+    }
+}
+
+/// TLS options of an `amqps` endpoint. The server's certificate and host name are verified unless `verifyPeer` is false.
+package struct AMQPTLSOptions: Sendable, Hashable {
+    /// PEM file with the trusted certificate authorities; nil for the system's bundle.
+    package var caFile: String?
+    /// PEM file of the client certificate; needs `keyFile` too.
+    package var certificateFile: String?
+    /// PEM file of the client's private key.
+    package var keyFile: String?
+    /// False accepts any certificate for any host. Use it only for experiments.
+    package var verifyPeer: Bool
+
+    package init(
+        caFile: String? = nil, certificateFile: String? = nil, keyFile: String? = nil, verifyPeer: Bool = true
+    ) {
+        self.caFile = caFile
+        self.certificateFile = certificateFile
+        self.keyFile = keyFile
+        self.verifyPeer = verifyPeer
+    }
+}
+
+/// How to connect to a broker, with the time limits.
+package struct AMQPConfiguration: Sendable, Hashable {
+    /// Tried one after another in random order, so that a fleet spreads over a cluster. Never empty.
+    package var endpoints: [AMQPEndpoint]
+    package var user: String
+    package var password: String
+    package var virtualHost: String
+    /// Shown in the broker's list of connections.
+    package var connectionName: String
+    /// The interval that we ask the broker for, in whole seconds. Each side sends twice as often. Zero turns heartbeats off.
+    package var heartbeat: Duration
+    /// Limit for the TCP connect, and again for the TLS and AMQP handshakes.
+    package var connectTimeout: Duration
+    /// The connection counts as dead when a send makes no progress, or a call gets no answer, for this long.
+    package var stallTimeout: Duration
+    /// How long closing waits for confirms, and then for each answer of the broker.
+    package var closeTimeout: Duration = .seconds(5)
+    /// Whether a publisher or consumer retries when its first login is refused. Set it if you have checked the login before.
+    package var retriesFirstLogin = false
+    package var backoff: AMQPBackoff
+    /// Largest frame size that we offer the broker, in bytes. RabbitMQ 4.1 and later need at least 8192.
+    package var frameMax: Int
+    /// In bytes. A larger delivery arrives without its body and with a flag; a larger message is not sent.
+    package var maxBodyBytes: Int
+    package var tls: AMQPTLSOptions
+
+    package init(
+        endpoints: [AMQPEndpoint], user: String = "guest", password: String = "guest", virtualHost: String = "/",
+        connectionName: String = "gaia", heartbeat: Duration = .seconds(10), connectTimeout: Duration = .seconds(5),
+        stallTimeout: Duration = .seconds(20), backoff: AMQPBackoff = AMQPBackoff(), frameMax: Int = 131_072,
+        maxBodyBytes: Int = 16 << 20, tls: AMQPTLSOptions = AMQPTLSOptions()
+    ) {
+        self.endpoints = endpoints
+        self.user = user
+        self.password = password
+        self.virtualHost = virtualHost
+        self.connectionName = connectionName
+        self.heartbeat = heartbeat
+        self.connectTimeout = connectTimeout
+        self.stallTimeout = stallTimeout
+        self.backoff = backoff
+        self.frameMax = frameMax
+        self.maxBodyBytes = maxBodyBytes
+        self.tls = tls
+    }
+}
+
+extension AMQPConfiguration: CustomStringConvertible, CustomReflectable {
+    /// Everything but the password.
+    package var description: String {
+        "\(endpoints.map(\.description).joined(separator: ",")) user \(user) virtual host \(virtualHost)"
+    }
+
+    /// Keeps the password out of `dump` and string interpolation, also of values that contain this one.
+    package var customMirror: Mirror {
+        Mirror(
+            self,
+            children: [
+                "endpoints": endpoints, "user": user, "virtualHost": virtualHost, "connectionName": connectionName,
+            ])
+    }
+}

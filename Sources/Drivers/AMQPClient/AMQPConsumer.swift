@@ -1,0 +1,132 @@
+import Logging
+import Synchronization
+
+/// Consumes from queues over its own connection, with one channel per subscription, and reconnects automatically.
+///
+/// ```swift
+/// let consumer = AMQPConsumer(configuration: configuration, subscriptions: [AMQPSubscription(queue: "jobs", prefetch: 500)],
+///                             logger: logger)
+/// async let running: Void = consumer.run()
+/// for await batch in consumer.deliveries {
+///     …
+///     consumer.acknowledge(batch.map(\.tag))
+/// }
+/// ```
+///
+/// Delivery is at least once. After a lost connection, all messages that were not acknowledged arrive again under a new
+/// generation.
+package final class AMQPConsumer: Sendable {
+    /// Default limit for the number of deliveries in one batch.
+    package static let defaultMaxBatch = 1000
+
+    private let configuration: AMQPConfiguration
+    private let subscriptions: [AMQPSubscription]
+    private let topology: AMQPTopology
+    private let logger: Logger
+    private let onEvent: (@Sendable (AMQPLinkEvent) -> Void)?
+    private let inbox = ConsumerInbox()
+    private let buffer: DeliveryBuffer
+    private let lifecycle = LinkLifecycle()
+
+    /// - Parameters:
+    ///   - topology: declared after every connect, before consuming. If the user may not declare it, it is only checked.
+    ///   - maxBatch: maximum number of deliveries in one array.
+    ///   - onEvent: called on the IO thread, so it must return at once.
+    package init(
+        configuration: AMQPConfiguration, subscriptions: [AMQPSubscription], topology: AMQPTopology = AMQPTopology(),
+        maxBatch: Int = AMQPConsumer.defaultMaxBatch, logger: Logger,
+        onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
+    ) {
+        self.configuration = configuration
+        self.subscriptions = subscriptions
+        self.topology = topology
+        self.logger = logger
+        self.onEvent = onEvent
+        buffer = DeliveryBuffer(maxBatch: maxBatch)
+    }
+
+    /// Connects, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled. Both close
+    /// the connection cleanly. Call it once.
+    ///
+    /// - Throws: errors that a retry cannot fix, such as wrong credentials or a topology that conflicts with the broker's. It
+    ///   throws only before the first connection is up. If the broker is down, it keeps trying. After the first connection it
+    ///   retries after every error.
+    package func run() async throws(AMQPError) {
+        guard lifecycle.begin() else { return }
+        defer {
+            // However it ended, nobody must be left waiting.
+            buffer.finish()
+            inbox.stopped()
+            lifecycle.end()
+        }
+        try await withTaskCancellation(onCancel: { [inbox] in inbox.close() }) { () async throws(AMQPError) in
+            try await LinkLifecycle.onThread(named: "amqp-consume") { [self] in
+                let role = ConsumerRole(
+                    configuration, subscriptions, topology, inbox: inbox, buffer: buffer, logger: logger,
+                    onEvent: onEvent)
+                return LinkDriver(configuration, role: role, wakeup: inbox.wakeup, logger: logger, onEvent: onEvent)
+                    .run()
+            }
+        }
+    }
+
+    /// All deliveries, in batches. Only one reader is allowed.
+    package var deliveries: AMQPDeliveries { AMQPDeliveries(buffer: buffer) }
+
+    /// Acknowledges deliveries. Callable from any thread; never blocks. Acknowledgements are combined into few frames. Tags of an
+    /// older generation are ignored, because their messages are delivered again. So are tags that are already settled.
+    package func acknowledge(_ tags: [AMQPDeliveryTag]) {
+        if !tags.isEmpty { inbox.acknowledge(tags) }
+    }
+
+    /// Rejects deliveries. With `requeue` the broker delivers them again; otherwise it drops or dead-letters them.
+    package func reject(_ tags: [AMQPDeliveryTag], requeue: Bool) {
+        if !tags.isEmpty { inbox.reject(tags, requeue: requeue) }
+    }
+
+    /// Changes the prefetch limit of a queue: how many unacknowledged deliveries it may have. 0 stops consuming from it until you
+    /// call this again. The limit survives reconnects, and can be set before ``run()``. Deliveries that have already arrived can
+    /// still be settled. While the limit is 0, rejected messages are not delivered here again.
+    ///
+    /// AMQP cannot change a subscription. The old one is cancelled and a new one is made on the same channel, so do not call this
+    /// for every job.
+    package func limit(queue: String, prefetch: UInt16) {
+        precondition(subscriptions.contains { $0.queue == queue }, "there is no subscription to \(queue)")
+        inbox.limit(queue: queue, prefetch: prefetch)
+    }
+
+    /// Stops taking new messages. Deliveries that have arrived can still be acknowledged; ``deliveries`` ends once its buffer is
+    /// empty. Returns when the broker has confirmed that no more will come, or when the connection is lost.
+    package func stopConsuming() async {
+        if lifecycle.endIfNotStarted() {
+            buffer.finish()
+            inbox.stopped()
+        }
+        await inbox.stop()
+    }
+
+    /// Sends all pending acknowledgements and closes the connection cleanly. Returns just before ``run()`` does.
+    package func close() async {
+        inbox.close()
+        if lifecycle.endIfNotStarted() {
+            buffer.finish()
+            inbox.stopped()
+        }
+        await lifecycle.waitUntilEnded()
+    }
+
+    /// Number of the current or latest connection, starting at 1; 0 before the first.
+    package var currentGeneration: UInt32 { inbox.generation.load(ordering: .acquiring) }
+}
+
+/// `withTaskCancellationHandler` with a typed error.
+func withTaskCancellation<Result: Sendable>(
+    onCancel: @escaping @Sendable () -> Void, _ body: @Sendable () async throws(AMQPError) -> Result
+) async throws(AMQPError) -> Result {
+    let result: Swift.Result<Result, AMQPError> = await withTaskCancellationHandler {
+        do throws(AMQPError) { return .success(try await body()) } catch { return .failure(error) }
+    } onCancel: {
+        onCancel()
+    }
+    return try result.get()
+}

@@ -1,0 +1,306 @@
+import Synchronization
+import SystemThreads
+
+/// A short-lived connection for administration, commands and tests. Its blocking calls run on their own thread.
+///
+/// The broker closes the channel whenever it refuses a call. The session then reopens it, so it survives a missing queue or a
+/// refused declaration. Messages that were fetched but not settled return to their queue.
+package final class AMQPSession: Sendable {
+    private static let channel: UInt16 = 1
+    /// For calls that the broker may refuse. A refusal closes only this channel.
+    private static let probeChannel: UInt16 = 2
+    private static let channels = 2
+    private static let closeLimit: Duration = .seconds(5)
+
+    private typealias Job = @Sendable (Channel) -> Void
+
+    /// The session's channel. Only its thread uses it.
+    private final class Channel {
+        let link: Link
+        /// Incremented whenever the channel is opened. Tags of an earlier generation are invalid.
+        var generation: UInt32 = 0
+
+        init(_ link: Link) { self.link = link }
+
+        func open() throws(AMQPError) {
+            guard !link.isOpen(AMQPSession.channel) else { return }
+            try link.openChannel(AMQPSession.channel)
+            generation += 1
+        }
+
+        func call(_ call: Call) throws(AMQPError) {
+            try trackingClosure { () throws(AMQPError) in
+                try open()
+                try link.call(call, channel: AMQPSession.channel)
+            }
+        }
+
+        /// Runs `body`. If the broker closes the channel, the next call opens it again.
+        func trackingClosure<Result>(_ body: () throws(AMQPError) -> Result) throws(AMQPError) -> Result {
+            do throws(AMQPError) {
+                return try body()
+            } catch {
+                if case .channelClosed = error.kind { link.forgetChannel(AMQPSession.channel) }
+                throw error
+            }
+        }
+    }
+
+    private struct State {
+        var jobs: [Job] = []
+        var isClosing = false
+    }
+    private let state = Mutex(State())
+    private let wakeup = Wakeup.required()
+    private let lifecycle = LinkLifecycle()
+
+    private init() {}
+
+    /// Connects to the first endpoint that answers, runs `body`, and closes the connection. It does not reconnect.
+    ///
+    /// - Throws: ``AMQPError`` if no endpoint accepts the connection, and any error of `body`.
+    package static func withConnection<Result>(
+        _ configuration: AMQPConfiguration, _ body: (AMQPSession) async throws -> Result
+    ) async throws -> Result {
+        let session = AMQPSession()
+        try await session.start(configuration)
+        do {
+            let result = try await body(session)
+            await session.close()
+            return result
+        } catch {
+            await session.close()
+            throw error
+        }
+    }
+
+    // MARK: Administration
+
+    /// Declares exchanges, queues and bindings.
+    ///
+    /// - Throws: if one of them exists with other properties or if the user may not declare it. The others are declared
+    ///   nevertheless.
+    package func declare(_ topology: AMQPTopology) async throws(AMQPError) {
+        try await perform { (channel) throws(AMQPError) in
+            var errors: [AMQPError] = []
+            for part in try topology.parts() {
+                do throws(AMQPError) { try channel.call(part.declaration) } catch {
+                    guard case .channelClosed = error.kind else { throw error }
+                    errors.append(error.duringSetup)
+                }
+            }
+            if errors.count == 1 { throw errors[0] }
+            if let first = errors.first {
+                let messages = errors.map(\.message).joined(separator: "\n")
+                throw AMQPError(first.kind, messages, isPermanent: first.isPermanent)
+            }
+        }
+    }
+
+    /// Makes sure that exchanges and queues exist. Declares them as ``declare(_:)`` does. If the user may not declare them, it
+    /// only checks that they exist. Bindings cannot be checked.
+    ///
+    /// - Returns: one error for each part that is missing, and for each that exists with other properties and can still be used.
+    /// - Throws: kind ``AMQPError/Kind/topologyMissing`` if nothing exists and the user may not declare it.
+    package func provide(_ topology: AMQPTopology) async throws(AMQPError) -> [AMQPError] {
+        try await perform { (channel) throws(AMQPError) in
+            var required = RequiredTopology(topology)
+            return try required.provide(channel.link, channel: Self.probeChannel)
+        }
+    }
+
+    /// - Returns: nil if the queue does not exist.
+    package func queueStatus(_ name: String) async throws(AMQPError) -> AMQPQueueStatus? {
+        try await perform { (channel) throws(AMQPError) in
+            do throws(AMQPError) {
+                return try channel.trackingClosure { () throws(AMQPError) in
+                    try channel.open()
+                    let call = try encoded { () throws(EncodingFailure) in
+                        try Call.declare(AMQPQueue(name: name), passive: true)
+                    }
+                    return try channel.link.queueStatus(call, channel: Self.channel)
+                }
+            } catch {
+                if case .channelClosed(code: ReplyCode.notFound, _) = error.kind { return nil }
+                throw error
+            }
+        }
+    }
+
+    /// Checks whether a memory or disk alarm stops the broker from accepting messages. Needs no permission and publishes nothing:
+    /// it starts a message and checks whether the broker keeps reading. The session cannot be used afterwards.
+    ///
+    /// - Returns: the broker's reason, such as `low on disk`; nil if it accepts messages.
+    package func alarm() async throws(AMQPError) -> String? {
+        try await perform { (channel) throws(AMQPError) in
+            try channel.open()
+            return try channel.link.alarm(channel: Self.channel, probe: Self.probeChannel)
+        }
+    }
+
+    /// Checks whether an exchange of this name exists, of any kind. Needs no permission and changes nothing.
+    package func hasExchange(_ name: String) async throws(AMQPError) -> Bool {
+        try await perform { (channel) throws(AMQPError) in
+            do throws(AMQPError) {
+                let call = try encoded { () throws(EncodingFailure) in
+                    // In a passive declaration the broker only looks at the name.
+                    try Call.declare(AMQPExchange(name: name, kind: "topic"), passive: true)
+                }
+                try channel.call(call)
+                return true
+            } catch {
+                if case .channelClosed(code: ReplyCode.notFound, _) = error.kind { return false }
+                throw error
+            }
+        }
+    }
+
+    /// Gets one message. Settle it with ``acknowledge(_:)`` or ``reject(_:requeue:)``. Returns nil if the queue is empty.
+    package func get(_ queue: String) async throws(AMQPError) -> AMQPDelivery? {
+        try await perform { (channel) throws(AMQPError) in
+            try channel.trackingClosure { () throws(AMQPError) in
+                try channel.open()
+                let call = try encoded { () throws(EncodingFailure) in try Call.get(queue: queue) }
+                guard let content = try channel.link.get(call, channel: Self.channel),
+                    case .got(let tag, let redelivered) = content.start.origin
+                else { return nil }
+                return AMQPDelivery(
+                    tag: AMQPDeliveryTag(generation: channel.generation, channel: Self.channel, value: tag),
+                    queue: queue, exchange: content.start.exchange, routingKey: content.start.routingKey,
+                    redelivered: redelivered, properties: content.header.properties, body: content.body,
+                    bodyBytes: content.header.bodyBytes, flaws: content.header.flaws)
+            }
+        }
+    }
+
+    package func acknowledge(_ tag: AMQPDeliveryTag) async throws(AMQPError) {
+        try await settle(tag) {
+            MethodEncoder.acknowledge(tag.value, multiple: false, channel: Self.channel, into: $0)
+        }
+    }
+
+    package func reject(_ tag: AMQPDeliveryTag, requeue: Bool) async throws(AMQPError) {
+        try await settle(tag) { MethodEncoder.reject(tag.value, requeue: requeue, channel: Self.channel, into: $0) }
+    }
+
+    /// Deletes all ready messages of a queue.
+    package func purge(_ queue: String) async throws(AMQPError) {
+        try await call { () throws(EncodingFailure) in try .purge(queue: queue) }
+    }
+
+    /// Deletes a queue and its messages. Does nothing if it does not exist.
+    package func deleteQueue(_ name: String) async throws(AMQPError) {
+        try await call { () throws(EncodingFailure) in try .delete(queue: name) }
+    }
+
+    /// Deletes an exchange and its bindings. Does nothing if it does not exist.
+    package func deleteExchange(_ name: String) async throws(AMQPError) {
+        try await call { () throws(EncodingFailure) in try .delete(exchange: name) }
+    }
+
+    // MARK: The thread
+
+    private func call(_ make: @escaping @Sendable () throws(EncodingFailure) -> Call) async throws(AMQPError) {
+        try await perform { (channel) throws(AMQPError) in try channel.call(try encoded(make)) }
+    }
+
+    private func settle(
+        _ tag: AMQPDeliveryTag, _ encode: @escaping @Sendable (WireBuffer) -> Void
+    ) async throws(AMQPError) {
+        try await perform { (channel) throws(AMQPError) in
+            guard tag.generation == channel.generation, channel.link.isOpen(Self.channel) else {
+                throw AMQPError(
+                    .closed, "The channel of this delivery was closed; the broker has requeued the message.")
+            }
+            encode(channel.link.outbound)
+            try channel.link.flushAll(within: Self.closeLimit)
+        }
+    }
+
+    private func perform<Result: Sendable>(
+        _ work: @escaping @Sendable (Channel) throws(AMQPError) -> Result
+    ) async throws(AMQPError) -> Result {
+        let result: Swift.Result<Result, AMQPError> = await withCheckedContinuation { continuation in
+            let isAccepted = state.withLock { state in
+                if state.isClosing { return false }
+                state.jobs.append { channel in
+                    do throws(AMQPError) {
+                        continuation.resume(returning: .success(try work(channel)))
+                    } catch {
+                        continuation.resume(returning: .failure(error))
+                    }
+                }
+                return true
+            }
+            if isAccepted {
+                wakeup.signal()
+            } else {
+                continuation.resume(
+                    returning: .failure(AMQPError(.closed, "The session is closed; use it only inside withConnection."))
+                )
+            }
+        }
+        return try result.get()
+    }
+
+    private func start(_ configuration: AMQPConfiguration) async throws(AMQPError) {
+        _ = lifecycle.begin()
+        let failure: AMQPError? = await withCheckedContinuation { continuation in
+            do throws(AMQPError) {
+                try IOThread.start(name: "amqp-session") { [self] in
+                    serve(configuration) { continuation.resume(returning: $0) }
+                    lifecycle.end()
+                }
+            } catch {
+                lifecycle.end()
+                continuation.resume(returning: error)
+            }
+        }
+        if let failure { throw failure }
+    }
+
+    private func close() async {
+        state.withLock { $0.isClosing = true }
+        wakeup.signal()
+        await lifecycle.waitUntilEnded()
+    }
+
+    private func serve(_ configuration: AMQPConfiguration, _ connected: (AMQPError?) -> Void) {
+        let channel: Channel
+        do throws(AMQPError) {
+            channel = Channel(try Self.connect(configuration))
+        } catch {
+            return connected(error)
+        }
+        connected(nil)
+        while true {
+            let (jobs, isClosing) = state.withLock { state in
+                defer { state.jobs = [] }
+                return (state.jobs, state.isClosing)
+            }
+            for job in jobs { job(channel) }
+            if isClosing { break }
+            if jobs.isEmpty { _ = Poll.wait(socket: -1, forWriting: false, wakeup: wakeup, until: .never) }
+        }
+        // All calls have been answered, so an error here is harmless. A blocked broker does not read and would not answer.
+        if !channel.link.isBlocked { try? channel.link.call(.closeConnection(), channel: 0) }
+    }
+
+    private static func connect(_ configuration: AMQPConfiguration) throws(AMQPError) -> Link {
+        var configuration = configuration
+        // Nobody would send heartbeats between two calls. Each call has its own time limit.
+        configuration.heartbeat = .zero
+        var failure = AMQPError(.invalidURL, "No endpoint is configured; give at least one host.")
+        for endpoint in configuration.endpoints.shuffled() {
+            do throws(AMQPError) {
+                let connection = try RabbitConnection.open(
+                    endpoint, configuration, control: SocketControl(), channels: Self.channels)
+                return Link(connection, configuration, channels: Self.channels)
+            } catch {
+                failure = error
+                if error.isPermanent { break }
+            }
+        }
+        throw failure
+    }
+}

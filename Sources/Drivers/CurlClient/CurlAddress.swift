@@ -1,0 +1,58 @@
+package import AddressPolicy
+internal import Glibc
+
+/// A resolved address. The guard of ``CurlMulti`` checks it just before a socket is opened.
+package struct CurlAddress: Sendable, Hashable, CustomStringConvertible {
+    package let ip: IPAddress
+    package let port: UInt16
+    /// The host in the URL, in lower case. An IPv6 address has no brackets.
+    package let urlHost: String
+
+    package init(_ ip: IPAddress, port: UInt16, urlHost: String) {
+        self.ip = ip
+        self.port = port
+        self.urlHost = urlHost
+    }
+
+    /// `192.0.2.1:443` or `[2001:db8::1]:443`.
+    package var description: String { ip.isIPv6 ? "[\(ip)]:\(port)" : "\(ip):\(port)" }
+}
+
+extension IPAddress {
+    /// Reads a socket address; nil if it is neither IPv4 nor IPv6.
+    static func read(_ address: UnsafePointer<sockaddr>) -> (ip: IPAddress, port: UInt16)? {
+        switch Int32(address.pointee.sa_family) {
+        case AF_INET:
+            address.withMemoryRebound(to: sockaddr_in.self, capacity: 1) { v4 in
+                var raw = v4.pointee.sin_addr
+                let ip = IPAddress(bytes: withUnsafeBytes(of: &raw, Array.init))
+                return ip.map { ($0, UInt16(bigEndian: v4.pointee.sin_port)) }
+            }
+        case AF_INET6:
+            address.withMemoryRebound(to: sockaddr_in6.self, capacity: 1) { v6 in
+                var raw = v6.pointee.sin6_addr
+                let ip = IPAddress(bytes: withUnsafeBytes(of: &raw, Array.init))
+                return ip.map { ($0, UInt16(bigEndian: v6.pointee.sin6_port)) }
+            }
+        default: nil
+        }
+    }
+}
+
+extension CurlConfiguration {
+    /// A guard that allows the connections that a policy allows.
+    ///
+    /// - Parameter onRefusal: called for each refusal, on the client's thread. It must return at once.
+    package static func guarding(
+        by policy: AddressPolicy, onRefusal: @escaping @Sendable (AddressKind) -> Void = { _ in }
+    ) -> @Sendable (CurlAddress) -> Bool {
+        { address in
+            switch policy.judge(address.ip, host: address.urlHost) {
+            case .allowed: return true
+            case .refused(let kind):
+                onRefusal(kind)
+                return false
+            }
+        }
+    }
+}

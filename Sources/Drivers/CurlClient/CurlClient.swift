@@ -1,0 +1,44 @@
+/// # CurlClient
+///
+/// An HTTP/1.1 client for handlers that call external services: libcurl's multi interface with `async`/`await`. It does not
+/// retry. The caller sets limits for time and size, and rules for addresses and protocols. The server cannot bypass them.
+///
+/// ```
+///  tasks                                 one thread per CurlMulti, owner of every curl handle
+///  ─────                                 ────────────────────────────────────────────────────
+///  perform(request)
+///    check   method, headers, URL
+///    submit ▶ Inbox (Mutex) ──eventfd──▶ take the inbox, one wakeup for many requests
+///                                        Admission   FIFO per host, round robin over hosts, with a total limit
+///                                        Easy        a new handle for each hop
+///                                        libcurl ◀──▶ epoll   sockets and curl's timer
+///                                          open socket: the guard checks the resolved address
+///                                          header, write: bytes counted after decoding
+///                                        Redirect    status 3xx: the next hop is checked like the first, and queued again
+///    ◀── continuation resumed ─────────  result, straight from the thread
+///  perform(request, receiving:)
+///    ◀── BodyStream ──────────────────  head and body as they arrive, with a limited buffer
+///        receiver behind ────────────▶  the transfer pauses until the receiver has caught up
+///
+///  task cancelled ──▶ Inbox ──eventfd──▶  the transfer is removed and its connection closed
+///  request.timeout ────────────────────▶  DeadlineHeap: includes waiting, DNS and every hop
+///  close() ────────────────────────────▶  all transfers end with .closed; the thread is joined
+/// ```
+///
+/// libcurl's handles belong to one thread. `curl_multi_poll` checks every transfer each time, which is expensive when thousands
+/// of transfers mostly wait. With epoll and the socket interface, only the sockets that are ready cost time.
+///
+/// Guarantees:
+/// - Only `http` and `https`. Credentials in a URL are refused unless allowed. No proxy, `.netrc` or cookies from the
+///   environment.
+/// - Names are resolved on other threads (libcurl's threaded resolver). The guard checks the resolved address, not the name. So a
+///   name that resolves to a private address is detected, on every hop.
+/// - A request is sent once. There is one exception: if a pooled connection breaks before the first byte of the response, libcurl
+///   sends the request again on a new one. It does that only if ``CurlRequest/isRepeatable`` is true.
+/// - Errors never contain URL paths, queries, header values or bodies, because these may contain secrets.
+///
+/// Start with ``CurlMulti/perform(_:)``, ``CurlMulti/perform(_:receiving:)``, ``CurlRequest`` and ``CurlError``.
+package enum CurlClient {
+    /// The version of libcurl at run time, such as `7.88.1`. It can differ from the one at build time.
+    package static var libraryVersion: String { CurlLibrary.version }
+}

@@ -1,0 +1,68 @@
+/// Why a request has no response.
+///
+/// `description` is safe for logs. It contains at most the server's name, never a path, query, header value or body.
+package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
+    package enum Kind: Sendable, Hashable, CaseIterable {
+        /// The host name could not be resolved.
+        case resolve
+        /// The connection was refused, or there is no route to the host.
+        case connect
+        /// ``CurlRequest/timeout`` or ``CurlRequest/connectTimeout`` expired. The message says in which phase.
+        case timeout
+        /// The TLS handshake failed, or the certificate is not valid for this host.
+        case tls
+        /// The body or the headers exceed their limit.
+        case tooLarge
+        /// The URL, or that of a redirect, has a protocol that the request does not allow.
+        case protocolNotAllowed
+        /// The URL, or that of a redirect, is invalid or contains credentials that the request does not allow.
+        case badURL
+        /// The method or the headers are invalid.
+        case badRequest
+        /// The guard refused every resolved address.
+        case addressRefused
+        /// More redirects than ``CurlRequest/followRedirects``.
+        case tooManyRedirects
+        /// Too many requests are already waiting (``CurlConfiguration/maxWaiting``).
+        case overloaded
+        /// The task was cancelled.
+        case cancelled
+        /// ``CurlMulti/close()`` was called before or during the request.
+        case closed
+        /// The connection broke. The server may or may not have processed the request.
+        case interrupted
+        /// The response violates HTTP, or uses an encoding that was not offered, so it cannot be read safely.
+        case badAnswer
+        /// The problem is on this machine, not on the server: no memory, no file descriptors, or an option that libcurl does not
+        /// support.
+        case system
+    }
+
+    package var kind: Kind
+    /// libcurl's error code; 0 if the error does not come from libcurl.
+    package var code: Int
+    package var message: String
+    /// Whether a server may have received the request, or an earlier hop of it. If `false`, repeating is safe for any method.
+    package var mayHaveBeenSent: Bool
+
+    package init(_ kind: Kind, code: Int = 0, mayHaveBeenSent: Bool = false, _ message: String) {
+        self.kind = kind
+        self.code = code
+        self.mayHaveBeenSent = mayHaveBeenSent
+        self.message = message
+    }
+
+    package var description: String {
+        code == 0 ? "\(kind): \(message)" : "\(kind): \(message) (curl \(code))"
+    }
+
+    /// Whether a retry may succeed. An error in the request itself is never transient.
+    package var isTransient: Bool {
+        switch kind {
+        case .resolve, .connect, .timeout, .overloaded, .interrupted, .system: true
+        case .tls, .tooLarge, .protocolNotAllowed, .badURL, .badRequest, .addressRefused, .tooManyRedirects, .cancelled,
+            .closed, .badAnswer:
+            false
+        }
+    }
+}

@@ -1,0 +1,107 @@
+/// An HTTP request with the limits for its response.
+package struct CurlRequest: Sendable {
+    /// A token as in RFC 9110, sent unchanged (methods are case-sensitive). `CONNECT` is refused.
+    package var method: String
+    /// Absolute, `http` or `https`.
+    package var url: String
+    /// Sent in this order. Invalid names and values with control characters are refused with ``CurlError/Kind/badRequest``. So
+    /// are the headers for message framing, such as `Transfer-Encoding`, `Content-Length`, `Expect` and `Upgrade`.
+    package var headers: [(name: String, value: String)]
+    /// Sent with its length. `nil` is like an empty body. Methods that normally have a body then send a length of 0.
+    package var body: [UInt8]?
+    /// Time limit for the whole request: waiting, DNS, connecting, all redirects and the whole body.
+    package var timeout: Duration
+    /// Time limit for DNS, connecting and the TLS handshake of each hop. It never exceeds the remaining `timeout`.
+    package var connectTimeout: Duration
+    /// Maximum time without receiving any data, from the start of the transfer. It includes sending the request and waiting for
+    /// the first byte. When it expires, the request fails with ``CurlError/Kind/timeout``. Use it for long downloads, which need
+    /// a long `timeout`. `nil` means no limit.
+    package var idleTimeout: Duration?
+    /// Maximum size of the decoded body. A larger one fails with ``CurlError/Kind/tooLarge``.
+    package var maxResponseBytes: Int
+    /// In `perform(_:receiving:)`: number of buffered bytes at which the client stops reading from the connection. Up to 100 KiB
+    /// more may be buffered.
+    package var receiveWindow: Int
+    /// Maximum number of redirects to follow. With 0 a 3xx response is returned as it is.
+    package var followRedirects: Int
+    /// The protocols that the URL and its redirects can use. Only `http` and `https` are supported.
+    package var allowedProtocols: CurlProtocols
+    /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
+    /// limit here covers.
+    package var acceptEncoding: Bool
+    /// Whether `https://user:password@host/` is accepted, here and in redirects.
+    package var allowCredentialsInURL: Bool
+    package var tls: CurlTLSOptions
+    /// An IP address to connect to, if the caller has already resolved the host. It applies to hops to the URL's own host and
+    /// port. The guard checks it like any other address.
+    package var connectAddress: String?
+
+    package init(
+        method: String = "GET", url: String, headers: [(name: String, value: String)] = [], body: [UInt8]? = nil,
+        timeout: Duration = CurlRequest.defaultTimeout, connectTimeout: Duration = CurlRequest.defaultConnectTimeout,
+        idleTimeout: Duration? = nil,
+        maxResponseBytes: Int = CurlRequest.defaultMaxResponseBytes,
+        receiveWindow: Int = CurlRequest.defaultReceiveWindow, followRedirects: Int = 0,
+        allowedProtocols: CurlProtocols = [.http, .https], acceptEncoding: Bool = true,
+        allowCredentialsInURL: Bool = false,
+        tls: CurlTLSOptions = CurlTLSOptions(), connectAddress: String? = nil
+    ) {
+        self.method = method
+        self.url = url
+        self.headers = headers
+        self.body = body
+        self.timeout = timeout
+        self.connectTimeout = connectTimeout
+        self.idleTimeout = idleTimeout
+        self.maxResponseBytes = maxResponseBytes
+        self.receiveWindow = receiveWindow
+        self.followRedirects = followRedirects
+        self.allowedProtocols = allowedProtocols
+        self.acceptEncoding = acceptEncoding
+        self.allowCredentialsInURL = allowCredentialsInURL
+        self.tls = tls
+        self.connectAddress = connectAddress
+    }
+
+    package static let defaultTimeout: Duration = .seconds(30)
+    package static let defaultConnectTimeout: Duration = .seconds(5)
+    package static let defaultMaxResponseBytes = 8 << 20
+    package static let defaultReceiveWindow = 256 << 10
+
+    /// The limit for all timeouts, so that every transfer ends.
+    package static let maxTimeout: Duration = .seconds(24 * 3600)
+    /// The limit for `followRedirects`.
+    package static let maxRedirects = 20
+    package static let maxHeaders = 256
+    /// For the names and values of all headers together.
+    package static let maxHeaderBytes = 64 << 10
+    package static let maxURLBytes = 16 << 10
+
+    /// Whether it is safe to send the request twice: it has an idempotent method (RFC 9110, 9.2.2) or an `Idempotency-Key`.
+    ///
+    /// A pooled connection may be closed by the server just as a request is sent on it. It is then unknown whether the server has
+    /// read the request. Only repeatable requests are sent again; others fail with ``CurlError/Kind/interrupted``.
+    package var isRepeatable: Bool { HeaderRules.isRepeatable(method: method, headers: headers) }
+}
+
+/// The protocols that a request and its redirects can use.
+package struct CurlProtocols: OptionSet, Sendable, Hashable {
+    package let rawValue: UInt8
+    package init(rawValue: UInt8) { self.rawValue = rawValue }
+
+    package static let http = CurlProtocols(rawValue: 1)
+    package static let https = CurlProtocols(rawValue: 2)
+}
+
+/// How to verify the server of an `https` connection. The minimum version is TLS 1.2.
+package struct CurlTLSOptions: Sendable, Hashable {
+    /// PEM file with the trusted certificate authorities. It *replaces* the system's.
+    package var caFile: String?
+    /// Whether to verify the certificate. Switch it off only for your own server in your own network.
+    package var verify: Bool
+
+    package init(caFile: String? = nil, verify: Bool = true) {
+        self.caFile = caFile
+        self.verify = verify
+    }
+}

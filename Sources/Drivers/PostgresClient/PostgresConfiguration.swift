@@ -1,0 +1,222 @@
+import CPostgres
+import Glibc
+
+/// Pauses between connection attempts: a random time between zero and a ceiling that doubles with each failure ("full jitter").
+/// This keeps a fleet from reconnecting all at once.
+package struct PostgresBackoff: Sendable, Hashable {
+    package var initial: Duration
+    package var max: Duration
+
+    package init(initial: Duration = .milliseconds(100), max: Duration = .seconds(10)) {
+        self.initial = initial
+        self.max = max
+    }
+
+    /// The maximum wait after `failures` consecutive failures (from 1).
+    package func ceiling(failures: Int) -> Duration {
+        var ceiling = initial
+        for _ in 1..<Swift.max(1, failures) where ceiling < max { ceiling *= 2 }
+        return Swift.min(ceiling, max)
+    }
+}
+
+/// Address of the database, and the time limits.
+///
+/// The URL has libpq's format, including its options for TLS, several hosts and so on. Descriptions and errors do not contain the
+/// password.
+package struct PostgresConfiguration: Sendable {
+    /// Shown in `pg_stat_activity`.
+    package var applicationName: String
+    /// Number of connections in a pool.
+    package var poolSize = 4
+    /// For one host: DNS lookup, TCP, TLS and authentication.
+    package var connectTimeout: Duration = .seconds(5)
+    /// `statement_timeout` on the server. Zero means none, and then the client has no deadline either.
+    package var statementTimeout: Duration = .seconds(30)
+    /// `lock_timeout` on the server. Zero means none.
+    package var lockTimeout: Duration = .seconds(10)
+    /// How long a caller waits for a connection.
+    package var acquireTimeout: Duration = .seconds(30)
+    /// How long to wait for an answer after the statement timeout. Then the connection counts as dead.
+    package var answerMargin: Duration = .seconds(5)
+    /// How long to wait for the end of a cancelled statement. Then its connection is closed.
+    package var cancelTimeout: Duration = .seconds(5)
+    /// Whether a cancelled caller waits to learn the outcome of its statement, which takes long if the server hangs. If false,
+    /// it gets ``PostgresError/Kind/outcomeUnknown`` at once. The statement is cancelled in the background, but it can still be
+    /// applied, and a COMMIT is never cancelled. Job handlers need false, because they must end soon after their cancellation.
+    package var waitsAfterCancellation = true
+    /// How long closing waits for running statements.
+    package var closeTimeout: Duration = .seconds(5)
+    package var backoff = PostgresBackoff()
+    /// Whether a pool retries when its first login is refused. Set it if something else checks the login. A listener always retries.
+    package var retriesFirstLogin = false
+    /// Whether `target_session_attrs=read-write` also accepts a primary whose sessions are read-only, if no host has others. It
+    /// lets a role that can only read use the same URL as the rest of the fleet.
+    package var acceptsReadOnlyPrimary = false
+    /// More settings for each session, such as `plan_cache_mode`. Names and values as in postgresql.conf, without spaces.
+    package var sessionSettings: [String: String] = [:]
+    /// Maximum number of callers that wait for a connection. More are refused with ``PostgresError/Kind/acquireTimeout``.
+    package var maxWaiters = 10_000
+    /// Maximum number of units in flight on one connection.
+    package var maxUnitsInFlight = 8
+    /// Maximum number of prepared statements per connection.
+    package var maxPreparedStatements = 512
+    /// A listener's or dedicated connection is checked after this long without an answer.
+    package var probeInterval: Duration = .seconds(10)
+    /// Maximum number of notifications that a listener buffers for a slow reader.
+    package var maxBufferedNotifications = 1024
+
+    /// The libpq keywords for each host.
+    let hosts: [[String: String]]
+
+    /// - Parameter password: replaces the password in the URL. It is used as it is, without percent-decoding.
+    /// - Throws: ``PostgresError/Kind/invalidConfiguration``. The message does not contain the password.
+    package init(url: String, password: String? = nil) throws(PostgresError) {
+        var keywords = try Self.parse(url)
+        if let password { keywords["password"] = password }
+        applicationName = keywords["application_name"] ?? "gaia"
+        hosts = try Self.splitHosts(keywords)
+        // libpq applies this one only in its blocking call.
+        if let text = keywords["connect_timeout"] {
+            guard let seconds = Int(text), (1...3_600).contains(seconds) else {
+                throw PostgresError(
+                    kind: .invalidConfiguration,
+                    message: "connect_timeout in the database URL must be a number of seconds from 1 to 3600")
+            }
+            connectTimeout = .seconds(seconds)
+        }
+    }
+
+    private static func parse(_ url: String) throws(PostgresError) -> [String: String] {
+        guard url.hasPrefix("postgres://") || url.hasPrefix("postgresql://") else {
+            throw PostgresError(
+                kind: .invalidConfiguration,
+                message:
+                    "the database URL must start with postgres:// or postgresql://, as in postgres://user:password@host/name"
+            )
+        }
+        var problem: UnsafeMutablePointer<CChar>?
+        guard let options = PQconninfoParse(url, &problem) else {
+            let text = problem.map { String(cString: $0) } ?? "out of memory"
+            PQfreemem(problem)
+            throw PostgresError(
+                kind: .invalidConfiguration, message: "the database URL is invalid: \(withoutQuotations(text))")
+        }
+        defer { PQconninfoFree(options) }
+        var keywords: [String: String] = [:]
+        var option = options
+        while let keyword = option.pointee.keyword {
+            if let value = option.pointee.val { keywords[String(cString: keyword)] = String(cString: value) }
+            option += 1
+        }
+        return keywords
+    }
+
+    /// Removes the part of the URL that libpq quotes in its error message, because it may be the password.
+    private static func withoutQuotations(_ text: String) -> String {
+        let line = text.split(separator: "\n").first.map(String.init) ?? text
+        guard let first = line.firstIndex(of: "\""), let last = line.lastIndex(of: "\"") else { return line }
+        return line[..<first] + "(not shown)" + line[line.index(after: last)...]
+    }
+
+    /// Splits a URL with several hosts, so that they can be tried one by one. libpq could do that itself, but only its blocking
+    /// call has a timeout for each host.
+    private static func splitHosts(_ keywords: [String: String]) throws(PostgresError) -> [[String: String]] {
+        func parts(_ keyword: String) -> [String] {
+            guard let value = keywords[keyword], !value.isEmpty else { return [] }
+            return value.split(separator: ",", omittingEmptySubsequences: false).map(String.init)
+        }
+        let (names, addresses, ports) = (parts("host"), parts("hostaddr"), parts("port"))
+        let count = max(names.count, addresses.count, 1)
+        guard names.isEmpty || names.count == count, addresses.isEmpty || addresses.count == count,
+            ports.count <= 1 || ports.count == count
+        else {
+            throw PostgresError(
+                kind: .invalidConfiguration,
+                message: "the number of ports in the database URL does not match its \(count) hosts")
+        }
+        for port in ports where !port.isEmpty && !(Int(port).map { (1...65_535).contains($0) } ?? false) {
+            throw PostgresError(
+                kind: .invalidConfiguration, message: "a port in the database URL is not a number from 1 to 65535",
+                hint: "escape : / @ in the password as %3A %2F %40")
+        }
+        return (0..<count).map { index in
+            var one = keywords
+            if !names.isEmpty { one["host"] = names[index] }
+            if !addresses.isEmpty { one["hostaddr"] = addresses[index] }
+            if !ports.isEmpty { one["port"] = ports[ports.count == 1 ? 0 : index] }
+            return one
+        }
+    }
+
+    /// The hosts of one connection attempt, in order. libpq sees one host at a time, so it cannot choose between them.
+    var hostsToTry: [[String: String]] {
+        (hosts[0]["load_balance_hosts"] == "random" ? hosts.shuffled() : hosts).map { host in
+            host[Self.sessionKind] == "prefer-standby" ? host.merging([Self.sessionKind: "standby"]) { $1 } : host
+        }
+    }
+
+    /// How to try a host again after all others, if it had the wrong kind of session. Such an error has no code, only libpq's text.
+    func secondChoice(_ host: [String: String], after error: PostgresError) -> [String: String]? {
+        let kind: String
+        switch hosts[0][Self.sessionKind] {
+        case "prefer-standby" where error.message.contains("not in hot standby mode"): kind = "any"
+        case "read-write" where acceptsReadOnlyPrimary && error.message.contains("session is read-only"):
+            kind = "primary"
+        default: return nil
+        }
+        return host.merging([Self.sessionKind: kind]) { $1 }
+    }
+
+    private static let sessionKind = "target_session_attrs"
+
+    /// The libpq keywords for one host.
+    func keywords(host: [String: String]) -> [String: String] {
+        var keywords = host
+        keywords["application_name"] = applicationName
+        keywords["client_encoding"] = "UTF8"
+        var options = keywords["options"].map { $0 + " " } ?? ""
+        options += "-c statement_timeout=\(statementTimeout.wholeMilliseconds) "
+        options += "-c lock_timeout=\(lockTimeout.wholeMilliseconds)"
+        for (name, value) in sessionSettings.sorted(by: { $0.key < $1.key }) { options += " -c \(name)=\(value)" }
+        keywords["options"] = options
+        // Detects within ten seconds that the server is unreachable, unless the URL has other values. A server that is only slow
+        // or paused still answers TCP probes, so its connections stay.
+        for (keyword, value) in [
+            "keepalives": "1", "keepalives_idle": "3", "keepalives_interval": "2", "keepalives_count": "3",
+            "tcp_user_timeout": "6000",
+        ] where keywords[keyword] == nil {
+            keywords[keyword] = value
+        }
+        return keywords
+    }
+
+    /// How long a unit waits for any answer; nil for no limit.
+    var answerTimeout: Duration? { statementTimeout > .zero ? statementTimeout + answerMargin : nil }
+
+    /// The address for log messages, without user and password.
+    package var target: String {
+        hosts.map { host in
+            "\(host["host"] ?? host["hostaddr"] ?? "local socket"):\(host["port"] ?? "5432")/\(host["dbname"] ?? "")"
+        }.joined(separator: ",")
+    }
+}
+
+extension PostgresConfiguration: CustomStringConvertible, CustomDebugStringConvertible, CustomReflectable {
+    package var description: String { "PostgresConfiguration(\(target), \(poolSize) connections)" }
+    package var debugDescription: String { description }
+    package var customMirror: Mirror { Mirror(self, children: ["target": target]) }
+}
+
+extension Duration {
+    var wholeMilliseconds: Int64 {
+        let (seconds, attoseconds) = components
+        return seconds * 1000 + attoseconds / 1_000_000_000_000_000
+    }
+
+    var wholeNanoseconds: Int64 {
+        let (seconds, attoseconds) = components
+        let (scaled, overflow) = seconds.multipliedReportingOverflow(by: 1_000_000_000)
+        return overflow ? .max / 4 : scaled + attoseconds / 1_000_000_000
+    }
+}

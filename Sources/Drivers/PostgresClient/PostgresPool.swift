@@ -1,0 +1,153 @@
+import Logging
+
+/// A connection pool for many tasks.
+///
+///     let pool = PostgresPool(configuration: try .init(url: url), logger: logger)
+///     async let serving: Void = pool.run()
+///     let rows = try await pool.execute(PostgresStatement(name: "now", sql: "select now()"))
+///
+/// Every call waits for a free connection, at most ``PostgresConfiguration/acquireTimeout``, and then for its answer. Cancelling
+/// the task cancels the statement on the server.
+package final class PostgresPool: Sendable {
+    private let engine: Engine
+
+    /// - Parameter onAnswer: called for each answer with its duration (including the wait for a connection) and its error, if
+    ///   any. It must return at once.
+    package init(
+        configuration: PostgresConfiguration, logger: Logger,
+        onAnswer: (@Sendable (Duration, PostgresError?) -> Void)? = nil
+    ) {
+        precondition(configuration.poolSize > 0, "poolSize must be at least 1")
+        engine = Engine(
+            configuration: configuration, plan: Engine.Plan(size: configuration.poolSize), logger: logger,
+            onAnswer: onAnswer)
+    }
+
+    deinit { engine.closeWithoutWaiting() }
+
+    /// Connects, and reconnects whenever a connection is lost, until ``close()`` is called or the task is cancelled.
+    ///
+    /// - Throws: errors that a retry cannot fix (wrong password, missing database), and only if no connection has ever succeeded.
+    ///   If the server is unreachable, or with ``PostgresConfiguration/retriesFirstLogin``, it keeps trying.
+    package func run() async throws(PostgresError) {
+        engine.post(.start)
+        let end = await withTaskCancellationHandler {
+            await engine.end.waitUncancelled()
+        } onCancel: {
+            engine.closeWithoutWaiting()
+        }
+        if let end { throw end }
+    }
+
+    /// Waits for running statements, at most ``PostgresConfiguration/closeTimeout``, and disconnects. Waiting callers get an
+    /// error.
+    package func close() async { await engine.close() }
+
+    /// For health checks and metrics. Updated by the IO thread.
+    package struct Status: Sendable, Hashable {
+        package var connected: Int
+        /// Connections that run a statement or belong to a session.
+        package var busy: Int
+        package var waiting: Int
+    }
+
+    package var status: Status {
+        let counts = engine.counts.withLock { $0 }
+        return Status(connected: counts.connected, busy: counts.busy, waiting: counts.waiting)
+    }
+
+    /// Runs one statement in its own transaction.
+    ///
+    /// - Throws: ``PostgresError/Kind/outcomeUnknown`` if the connection was lost after sending.
+    @discardableResult
+    package func execute(
+        _ statement: PostgresStatement, _ parameters: [PostgresValue] = []
+    ) async throws(PostgresError) -> PostgresRows {
+        try await transact([try WorkUnit.Call(statement, parameters)])[0]
+    }
+
+    /// How often a transaction is repeated that the server rolled back because of a deadlock. It is repeated without a pause,
+    /// since the server has already waited before it detected the deadlock, and has rolled everything back.
+    static let deadlocksMax = 5
+
+    private func transact(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
+        var deadlocks = 0
+        while true {
+            do throws(PostgresError) {
+                return try await engine.run(.calls(calls)).get()
+            } catch {
+                deadlocks += 1
+                guard error.sqlState == "40P01", deadlocks <= Self.deadlocksMax else { throw error }
+                engine.logger.notice("repeating a statement after a deadlock: \(error)")
+            }
+        }
+    }
+
+    /// Runs statements in one round trip and one implicit transaction, so either all are applied or none. Each sees the changes
+    /// of the previous ones. They must not contain transaction control.
+    @discardableResult
+    package func pipeline(
+        _ units: [(PostgresStatement, [PostgresValue])]
+    ) async throws(PostgresError) -> [PostgresRows] {
+        if units.isEmpty { return [] }
+        return try await transact(try WorkUnit.Call.all(units))
+    }
+
+    /// Runs any number of statements without parameters, for example a migration. They are one implicit transaction, unless the
+    /// script contains its own BEGIN and COMMIT. ``PostgresConfiguration/statementTimeout`` applies to each statement.
+    package func script(_ sql: String) async throws(PostgresError) { _ = try await engine.run(.script(sql)).get() }
+
+    /// Reserves one connection for `body`. Changes to the session (`set`, temporary tables, advisory locks) stay on the
+    /// connection. If a transaction is still open at the end, the connection is closed.
+    package func withConnection<R: Sendable>(
+        actor: isolated (any Actor)? = #isolation, _ body: (PostgresSession) async throws -> R
+    ) async throws -> R {
+        let lease = try await acquire()
+        defer { engine.post(.release(lease)) }
+        return try await body(PostgresSession(engine: engine, lease: lease))
+    }
+
+    /// Runs `body` in a transaction. Commits if it returns and rolls back if it throws.
+    ///
+    /// - Throws: errors of `body`; ``PostgresError/Kind/outcomeUnknown`` if the connection was lost during the commit; `25P02` if
+    ///   a statement failed and `body` returned nevertheless.
+    package func withTransaction<R: Sendable>(
+        isolation: PostgresIsolation = .readCommitted, actor: isolated (any Actor)? = #isolation,
+        _ body: (PostgresSession) async throws -> R
+    ) async throws -> R {
+        let lease = try await acquire()
+        defer { engine.post(.release(lease)) }
+        let session = PostgresSession(engine: engine, lease: lease, transaction: isolation)
+        return try await session.commitAfter(body)
+    }
+
+    private func acquire() async throws(PostgresError) -> Lease {
+        let lease = Lease()
+        let granted = await engine.run(.lease(lease))
+        if case .failure(let error) = granted { throw error }
+        return lease
+    }
+}
+
+package enum PostgresIsolation: String, Sendable, Hashable, CaseIterable {
+    case readCommitted = "READ COMMITTED"
+    case repeatableRead = "REPEATABLE READ"
+    case serializable = "SERIALIZABLE"
+}
+
+extension WorkUnit.Call {
+    init(_ statement: PostgresStatement, _ parameters: [PostgresValue]) throws(PostgresError) {
+        do {
+            self.init(sql: statement.sql, statement: statement.name, parameters: try EncodedParameters(parameters))
+        } catch {
+            throw error.inStatement(statement.name)
+        }
+    }
+
+    static func all(_ units: [(PostgresStatement, [PostgresValue])]) throws(PostgresError) -> [WorkUnit.Call] {
+        var calls: [WorkUnit.Call] = []
+        calls.reserveCapacity(units.count)
+        for (statement, parameters) in units { calls.append(try WorkUnit.Call(statement, parameters)) }
+        return calls
+    }
+}

@@ -1,0 +1,97 @@
+/// A program to run, with its settings and limits.
+package struct ProcessCommand: Sendable {
+    package var executable: ExecutableFile
+    /// Without the program's name.
+    package var arguments: [String]
+    /// The complete environment; nothing is inherited.
+    package var environment: [String: String]
+    /// The working directory, entered with the rights of `account`; the root directory if nil.
+    package var directory: OpenDirectory?
+    /// Standard input; empty if nil.
+    package var input: [UInt8]?
+    package var output: OutputPlan
+    package var error: OutputPlan
+    /// A socket for both standard input and standard output, instead of `input` and `output`.
+    package var channel: InheritedSocket?
+    /// The time until it gets SIGTERM.
+    package var timeout: Duration
+    /// The time between SIGTERM and SIGKILL.
+    package var grace: Duration
+    /// Once the task is cancelled, the grace period ends after this time at the latest. Nil does not shorten it.
+    package var cancellationGrace: Duration?
+    package var limits: ProcessLimits
+    /// The user to run as; this process's own user if nil.
+    package var account: Account?
+    /// Added to this process's niceness, 0 to 19.
+    package var niceness: Int
+    /// 0 to 1000: the higher, the sooner the kernel kills it when memory runs out.
+    package var memoryPressureScore: Int
+
+    package init(
+        _ executable: ExecutableFile, _ arguments: [String] = [], environment: [String: String] = [:],
+        directory: OpenDirectory? = nil, input: [UInt8]? = nil, output: OutputPlan = .capture(bytesMax: 64 << 10),
+        error: OutputPlan = .capture(bytesMax: 64 << 10), channel: InheritedSocket? = nil,
+        timeout: Duration = .seconds(60),
+        grace: Duration = .seconds(5), limits: ProcessLimits = ProcessLimits(), account: Account? = nil,
+        niceness: Int = 0, memoryPressureScore: Int = 0
+    ) {
+        self.executable = executable
+        self.arguments = arguments
+        self.environment = environment
+        self.directory = directory
+        self.input = input
+        self.output = output
+        self.error = error
+        self.channel = channel
+        self.timeout = timeout
+        self.grace = grace
+        self.limits = limits
+        self.account = account
+        self.niceness = niceness
+        self.memoryPressureScore = memoryPressureScore
+    }
+
+    /// The longest argument or variable (`NAME=value`) that Linux accepts, in bytes without the closing NUL.
+    package static let textBytesMax = (128 << 10) - 1
+}
+
+/// What to do with a process's output.
+package enum OutputPlan: Sendable {
+    /// Keep the first bytes and count the rest.
+    case capture(bytesMax: Int)
+    /// Call this with each piece. Nothing more is read until it returns, so the pipe fills and the process waits. If it throws,
+    /// the process is ended and the run throws the same error.
+    case stream(@Sendable ([UInt8]) async throws -> Void)
+}
+
+/// Limits of a program and of all processes that it starts; nil means no limit.
+package struct ProcessLimits: Sendable, Hashable {
+    /// Per process. Allocations fail above it.
+    package var addressSpaceBytes: Int?
+    /// Per process. SIGXCPU ends it above this.
+    package var cpuSeconds: Int?
+    /// Per written file. SIGXFSZ ends the process above this.
+    package var fileBytes: Int?
+    /// Per process.
+    package var openFiles: Int?
+    /// Processes and threads of the account on the whole machine. Forks fail above it. The kernel exempts root.
+    package var userProcesses: Int?
+    /// Resident memory of all its processes; shared pages count for each. It is checked at intervals, and the run is killed above
+    /// it.
+    package var treeMemoryBytes: Int?
+    /// Number of processes at once. It is checked at intervals, and the run is killed above it.
+    package var treeProcesses: Int?
+
+    package init(
+        addressSpaceBytes: Int? = nil, cpuSeconds: Int? = nil, fileBytes: Int? = nil, openFiles: Int? = nil,
+        userProcesses: Int? = nil, treeMemoryBytes: Int? = nil, treeProcesses: Int? = nil
+    ) {
+        self.addressSpaceBytes = addressSpaceBytes
+        self.cpuSeconds = cpuSeconds
+        self.fileBytes = fileBytes
+        self.openFiles = openFiles
+        self.userProcesses = userProcesses
+        self.treeMemoryBytes = treeMemoryBytes
+        self.treeProcesses = treeProcesses
+    }
+}

@@ -1,0 +1,156 @@
+import CLinux
+import Glibc
+import Synchronization
+import SystemThreads
+
+/// # ProcessRunner
+///
+/// Runs programs with limits. All processes that a program starts end with its run, or when this process dies.
+///
+/// ```
+///  run(command) ──▶ EventLoop (one thread, epoll) ──▶ fork server ──▶ supervisor ──▶ program
+///                      ▲       ▲                                         │            │
+///                      │       └───── control socket: commands, report ──┘            │
+///  CapturedOutput ◀────┴────────────────── standard output and error ─────────────────┘
+/// ```
+///
+/// `ForkServer.h` explains how the supervisor finds every process that a program starts.
+package final class ProcessRunner: Sendable {
+    private let inbox: Inbox<Message>
+    private let tickets = Atomic<UInt64>(0)
+
+    /// - Parameter watch: the longest interval between checks of a run's memory and number of processes. Young runs are checked
+    ///   more often.
+    package init(watch: Duration = .milliseconds(100)) {
+        let inbox = Inbox<Message>()
+        self.inbox = inbox
+        do { try SystemThread.start("gaia-processes") { EventLoop(inbox, watch: watch).run() } } catch {
+            preconditionFailure("cannot run programs: \(error)")
+        }
+    }
+
+    deinit { inbox.post(.close(nil)) }
+
+    /// Runs a program and waits until it and everything that it started have ended. If the task is cancelled, all processes get
+    /// SIGTERM, and SIGKILL after the grace period; the run then returns with ``ProcessEnd/Cause/cancelled``.
+    ///
+    /// - Throws: ``ProcessError``, or the error of an output stream.
+    package func run(_ command: ProcessCommand) async throws -> ProcessEnd {
+        let ticket = tickets.add(1, ordering: .relaxed).newValue
+        let end = Promise()
+        send(.start(ticket, command, end))
+        return try await withTaskCancellationHandler {
+            async let output = pump(command.output, ticket, .output)
+            async let error = pump(command.error, ticket, .error)
+            let result = await end.value
+            let errors = await (output, error)
+            if let error = errors.0 ?? errors.1 { throw error }
+            return try result.get()
+        } onCancel: {
+            send(.stop(ticket, .cancelled))
+        }
+    }
+
+    /// Kills all runs, and returns when the fork server and its thread have ended. Later runs fail.
+    package func close() async {
+        await withCheckedContinuation { send(.close($0)) }
+    }
+
+    /// The process id of the fork server; nil if there is none. For tests.
+    package func forkServerProcessID() async -> Int32? {
+        await withCheckedContinuation { send(.identify($0)) }
+    }
+
+    private func send(_ message: Message) {
+        if !inbox.post(message) { message.refuse() }
+    }
+
+    /// Passes on what arrives from a pipe, piece by piece. Returns nil, or the error that stopped it.
+    private func pump(_ plan: OutputPlan, _ ticket: UInt64, _ pipe: OutputPipe) async -> (any Error)? {
+        guard case .stream(let handler) = plan else { return nil }
+        do {
+            while let piece = await withCheckedContinuation({ send(.pull(ticket, pipe, $0)) }) {
+                try await handler(piece)
+            }
+            return nil
+        } catch {
+            // Discard the rest: a process that cannot write cannot end either.
+            send(.discard(ticket, pipe))
+            send(.stop(ticket, .cancelled))
+            return error
+        }
+    }
+}
+
+/// Standard output or standard error.
+enum OutputPipe: Sendable {
+    case output, error
+}
+
+/// A request to the event loop.
+enum Message: Sendable {
+    case start(UInt64, ProcessCommand, Promise)
+    case stop(UInt64, ProcessEnd.Cause)
+    /// Returns the next piece of a stream, or nil at its end.
+    case pull(UInt64, OutputPipe, CheckedContinuation<[UInt8]?, Never>)
+    case discard(UInt64, OutputPipe)
+    case identify(CheckedContinuation<Int32?, Never>)
+    case close(CheckedContinuation<Void, Never>?)
+
+    /// Answers a message after the event loop has ended.
+    func refuse() {
+        switch self {
+        case .start(_, _, let end):
+            end.fulfil(.failure(ProcessError(.closed, "the worker is stopping and starts no more programs")))
+        case .pull(_, _, let continuation): continuation.resume(returning: nil)
+        case .identify(let continuation): continuation.resume(returning: nil)
+        case .close(let continuation): continuation?.resume()
+        case .stop, .discard: break
+        }
+    }
+}
+
+/// A result that is set once, and one task that waits for it.
+final class Promise: Sendable {
+    typealias Value = Result<ProcessEnd, ProcessError>
+
+    private enum State {
+        case open
+        case awaited(CheckedContinuation<Value, Never>)
+        case fulfilled(Value)
+    }
+
+    private let state = Mutex(State.open)
+
+    var value: Value {
+        get async {
+            await withCheckedContinuation { continuation in
+                let value = state.withLock { state -> Value? in
+                    if case .fulfilled(let value) = state { return value }
+                    state = .awaited(continuation)
+                    return nil
+                }
+                if let value { continuation.resume(returning: value) }
+            }
+        }
+    }
+
+    func fulfil(_ value: Value) {
+        let waiter = state.withLock { state -> CheckedContinuation<Value, Never>? in
+            guard case .awaited(let waiter) = state else {
+                state = .fulfilled(value)
+                return nil
+            }
+            state = .fulfilled(value)
+            return waiter
+        }
+        waiter?.resume(returning: value)
+    }
+}
+
+/// The system's message for an errno.
+func errorText(_ code: Int32) -> String {
+    var buffer = [CChar](repeating: 0, count: 256)
+    guard strerror_r(code, &buffer, buffer.count) == 0 else { return "error \(code)" }
+    return String(decoding: buffer.prefix { $0 != 0 }.map(UInt8.init(bitPattern:)), as: UTF8.self)
+}

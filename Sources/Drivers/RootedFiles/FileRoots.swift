@@ -1,0 +1,165 @@
+import CFiles
+import Glibc
+
+/// The directories that jobs can use, each opened once.
+package final class FileRoots: Sendable {
+    /// What is allowed under a root.
+    package struct Rules: Sendable, Hashable {
+        /// Whether to follow symbolic links that stay under their root. Links that lead out are always refused. With this setting
+        /// a file can have several paths, and so several locks.
+        package var followsSymlinks: Bool
+        /// Whether to allow reading and appending to files with several hard links. Another link may be outside of the root.
+        package var allowsHardLinks: Bool
+
+        package init(followsSymlinks: Bool = false, allowsHardLinks: Bool = false) {
+            self.followsSymlinks = followsSymlinks
+            self.allowsHardLinks = allowsHardLinks
+        }
+    }
+
+    package enum Use: Sendable { case reading, writing }
+
+    private final class OpenRoot: Sendable {
+        let root: FileRoot
+        let descriptor: Descriptor
+
+        init(_ root: FileRoot) throws(FileError) {
+            let number = Glibc.open(root.directory, gaia_open_path_only | O_DIRECTORY | O_CLOEXEC)
+            guard number >= 0 else {
+                throw FileError(
+                    .unknownRoot, root.name,
+                    "cannot be opened at \(root.directory): \(String(cString: strerror(errno))); create the directory, "
+                        + "or change file.roots")
+            }
+            self.root = root
+            descriptor = Descriptor(number)
+        }
+    }
+
+    private let open: [String: OpenRoot]
+    package let rules: Rules
+    /// In the order of the setting.
+    package let roots: [FileRoot]
+    /// How often to resolve a path again after a concurrent rename disturbed it.
+    private static let walksMax = 16
+
+    /// - Throws: if a directory is missing, or if two roots have the same name.
+    package init(_ roots: [FileRoot], rules: Rules = Rules()) throws(FileError) {
+        var open: [String: OpenRoot] = [:]
+        for root in roots {
+            guard open[root.name] == nil else {
+                throw FileError(.invalidPath, root.name, "is the name of two roots; rename one in file.roots")
+            }
+            open[root.name] = try OpenRoot(root)
+        }
+        self.open = open
+        self.roots = roots
+        self.rules = rules
+    }
+
+    /// Opens a regular file for reading. It never blocks, as opening a FIFO would.
+    package func file(_ path: RootedPath) throws(FileError) -> RegularFile {
+        // Open the whole path at once, so that the kernel checks links against the root.
+        RegularFile(try regular(try resolve(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | lastLinkFlag), "\(path)"), path)
+    }
+
+    /// Opens a directory.
+    package func directory(_ path: RootedPath, for use: Use = .reading) throws(FileError) -> RootedDirectory {
+        if use == .writing { try checkWritable(path) }
+        return RootedDirectory(try resolve(path, O_RDONLY | O_DIRECTORY | lastLinkFlag), path, rules)
+    }
+
+    /// Opens the directory that contains the entry of `path`.
+    ///
+    /// - Parameter creating: whether to create missing directories, with mode 0o750.
+    package func parent(
+        of path: RootedPath, for use: Use, creating: Bool = false
+    ) throws(FileError) -> RootedDirectory {
+        guard let parent = path.parent else {
+            throw FileError(.invalidPath, "\(path)", "is the root itself; give a path under it")
+        }
+        do {
+            return try directory(parent, for: use)
+        } catch {
+            guard creating, use == .writing, error.reason == .notFound else { throw error }
+            return try makeDirectory(parent)
+        }
+    }
+
+    /// Creates a directory and its missing parents.
+    package func makeDirectory(_ path: RootedPath) throws(FileError) -> RootedDirectory {
+        var reached = try RootedPath("\(path.root):")
+        var directory = try directory(reached, for: .writing)
+        for name in path.components {
+            reached = reached.appending(name)
+            let isMade = try directory.makeDirectory(name)
+            if isMade { try directory.sync() }
+            directory = try self.directory(reached, for: .writing)
+        }
+        return directory
+    }
+
+    /// The status of an entry, not following symbolic links. Nil if it does not exist.
+    package func status(_ path: RootedPath) throws(FileError) -> FileStatus? {
+        do {
+            guard let name = path.name else {
+                return try FileStatus(of: try resolve(path, gaia_open_path_only | O_NOFOLLOW), "\(path)")
+            }
+            return try parent(of: path, for: .reading).status(name)
+        } catch  where error.reason == .notFound {
+            return nil
+        }
+    }
+
+    /// - Throws: if the root does not exist or is read-only.
+    package func checkWritable(_ path: RootedPath) throws(FileError) {
+        if try !root(of: path).root.isWritable {
+            throw FileError(.readOnly, "\(path)", "is in a read-only root; see file.roots")
+        }
+    }
+
+    private var lastLinkFlag: Int32 { rules.followsSymlinks ? 0 : O_NOFOLLOW }
+
+    private func root(of path: RootedPath) throws(FileError) -> OpenRoot {
+        if let root = open[path.root] { return root }
+        let names = open.keys.sorted().joined(separator: ", ")
+        throw FileError(
+            .unknownRoot, "\(path)",
+            names.isEmpty ? "cannot be used: file.roots is empty" : "is in an unknown root; the roots are: \(names)")
+    }
+
+    private func resolve(_ path: RootedPath, _ flags: Int32) throws(FileError) -> Descriptor {
+        let root = try root(of: path)
+        let mode = rules.followsSymlinks ? GAIA_WALK_BENEATH : GAIA_WALK_BENEATH_WITHOUT_LINKS
+        for _ in 1...Self.walksMax {
+            let number = gaia_open_beneath(root.descriptor.number, path.kernelPath, flags, 0, mode)
+            if number >= 0 { return Descriptor(number) }
+            let code = errno
+            if code != EAGAIN && code != EINTR { throw FileError(errno: code, "\(path)") }
+        }
+        throw FileError(errno: EAGAIN, "\(path)")
+    }
+
+    private func regular(_ descriptor: consuming Descriptor, _ subject: String) throws(FileError) -> Descriptor {
+        try rules.check(try FileStatus(of: descriptor, subject), subject)
+        return descriptor
+    }
+}
+
+extension FileRoots.Rules {
+    /// - Throws: unless it is a regular file with a single hard link.
+    func check(_ status: FileStatus, _ subject: String) throws(FileError) {
+        switch status.kind {
+        case .file: break
+        case .directory: throw FileError(errno: EISDIR, subject)
+        case .symlink: throw FileError(errno: ELOOP, subject)
+        case .other: throw FileError(errno: ENXIO, subject)
+        }
+        if status.linkCount > 1 && !allowsHardLinks {
+            throw FileError(
+                .hardLinked, subject,
+                "has \(status.linkCount) hard links, and another may be outside of the root; copy it, or set file.hard_links"
+            )
+        }
+    }
+}

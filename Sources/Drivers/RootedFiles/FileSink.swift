@@ -1,0 +1,118 @@
+import Synchronization
+
+/// A result file, as a job's output describes it.
+package struct FileReference: Codable, Sendable, Hashable {
+    /// In the form of paths in jobs, so that a later job can read it.
+    package let path: String
+    package let bytes: Int64
+    /// Lower-case hexadecimal digits.
+    package let sha256: String
+
+    package init(path: String, bytes: Int64, sha256: String) {
+        self.path = path
+        self.bytes = bytes
+        self.sha256 = sha256
+    }
+}
+
+/// Writes pieces to a file that appears complete or not at all. Use it from one task at a time and await each write, so that
+/// never more than one piece is in memory.
+///
+/// ```swift
+/// let sink = try await results.sink(type: "api.request.v1", key: context.key, token: context.token)
+/// for try await piece in response { try await sink.write(piece) }
+/// let file = try await sink.finish { try await context.confirmClaim() }
+/// ```
+///
+/// A sink that is released without ``finish(_:syncing:confirm:)`` leaves no file behind.
+package final class FileSink: Sendable {
+    private struct Parts: ~Copyable {
+        var file: AtomicFile
+        var digest: FileDigest
+    }
+
+    private let parts: Mutex<Parts?>
+    private let threads: FileThreads
+    private let bytesMax: Int64
+    package let path: RootedPath
+
+    init(_ file: consuming AtomicFile, threads: FileThreads, bytesMax: Int64) throws(FileError) {
+        path = file.path
+        parts = Mutex(Parts(file: file, digest: try FileDigest(.sha256)))
+        self.threads = threads
+        self.bytesMax = bytesMax
+    }
+
+    /// Reserves disk space for a file of `bytes` bytes. So a full disk is noticed now, and not while writing.
+    ///
+    /// - Throws: ``FileError/Reason/noSpace``; the file is then deleted.
+    package func reserve(_ bytes: Int64) async throws {
+        try await threads.run { [self] in
+            try parts.withLock { parts in
+                guard var open = parts.take() else { throw ended }
+                try open.file.reserve(min(bytes, bytesMax))
+                parts = consume open
+            }
+        }
+    }
+
+    /// Appends bytes. Returns once the kernel has them.
+    ///
+    /// - Throws: ``FileError/Reason/tooLarge`` if the file would exceed the sink's limit; the file is then deleted.
+    package func write(_ bytes: [UInt8]) async throws {
+        try await threads.run { [self] in
+            try parts.withLock { parts in
+                guard var open = parts.take() else { throw ended }
+                guard open.file.bytes + Int64(bytes.count) <= bytesMax else {
+                    throw FileError(.tooLarge, "\(path)", "would be larger than \(bytesMax) bytes")
+                }
+                try bytes.withUnsafeBytes {
+                    try open.file.write($0)
+                    open.digest.update($0)
+                }
+                parts = consume open
+            }
+        }
+    }
+
+    /// Moves the finished file to its path.
+    ///
+    /// - Parameters:
+    ///   - syncing: whether the file must survive a power failure.
+    ///   - confirm: called when everything is written, right before the rename. If it throws, the file is deleted.
+    package func finish(
+        _ placement: AtomicFile.Placement = .any, syncing: Bool = true, confirm: () async throws -> Void
+    ) async throws -> FileReference {
+        if syncing {
+            try await threads.run { [self] in
+                try parts.withLock { parts in
+                    guard var open = parts.take() else { throw ended }
+                    try open.file.sync()
+                    parts = consume open
+                }
+            }
+        }
+        do {
+            try await confirm()
+        } catch {
+            await abandon()
+            throw error
+        }
+        return try await threads.run { [self] in
+            try parts.withLock { parts in
+                guard var open = parts.take() else { throw ended }
+                try open.file.commit(placement, syncing: syncing)
+                let bytes = open.file.bytes
+                return FileReference(path: "\(path)", bytes: bytes, sha256: open.digest.hexadecimal())
+            }
+        }
+    }
+
+    /// Deletes the file. This works in a cancelled task too.
+    package func abandon() async {
+        // On the current thread: a cancelled task could not queue the deletion, and the file would stay.
+        parts.withLock { $0 = nil }
+    }
+
+    private var ended: FileError { FileError(.busy, "\(path)", "is already finished or deleted") }
+}

@@ -1,0 +1,145 @@
+import CFiles
+import Glibc
+
+/// An open regular file.
+package struct RegularFile: ~Copyable, Sendable {
+    package let path: RootedPath
+    let descriptor: Descriptor
+    private var isLocked = false
+
+    init(_ descriptor: consuming Descriptor, _ path: RootedPath) {
+        self.descriptor = descriptor
+        self.path = path
+    }
+
+    package func status() throws(FileError) -> FileStatus { try FileStatus(of: descriptor, "\(path)") }
+
+    /// Reads at an offset until the buffer is full or the file ends.
+    ///
+    /// - Returns: the bytes read; fewer than the buffer's size only at the end of the file.
+    package func read(at offset: Int64, into buffer: UnsafeMutableRawBufferPointer) throws(FileError) -> Int {
+        var count = 0
+        while count < buffer.count {
+            let rest = UnsafeMutableRawBufferPointer(rebasing: buffer[count...])
+            let got = try checked("\(path)") {
+                pread(descriptor.number, rest.baseAddress, rest.count, off_t(offset) + off_t(count))
+            }
+            if got == 0 { break }
+            count += got
+        }
+        return count
+    }
+
+    /// The same, as an array.
+    package func read(at offset: Int64, count: Int) throws(FileError) -> [UInt8] {
+        var failure: FileError?
+        let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, filled in
+            do throws(FileError) {
+                filled = try read(at: offset, into: UnsafeMutableRawBufferPointer(buffer))
+            } catch {
+                failure = error
+            }
+        }
+        if let failure { throw failure }
+        return bytes
+    }
+
+    /// Writes all of it at an offset.
+    package func write(_ bytes: UnsafeRawBufferPointer, at offset: Int64) throws(FileError) {
+        var count = 0
+        while count < bytes.count {
+            let rest = UnsafeRawBufferPointer(rebasing: bytes[count...])
+            count += try checked("\(path)") {
+                pwrite(descriptor.number, rest.baseAddress, rest.count, off_t(offset) + off_t(count))
+            }
+        }
+    }
+
+    package func truncate(to bytes: Int64) throws(FileError) {
+        try checked("\(path)") { ftruncate(descriptor.number, off_t(bytes)) }
+    }
+
+    /// Reserves disk space for a file of `bytes` bytes.
+    ///
+    /// - Parameter growing: whether the file gets that size now.
+    /// - Returns: false if the file system does not support this.
+    @discardableResult
+    package func allocate(_ bytes: Int64, growing: Bool = true) throws(FileError) -> Bool {
+        let size = try status().bytes
+        while gaia_allocate(descriptor.number, bytes, growing) != 0 {
+            let code = errno
+            if code == EOPNOTSUPP || code == ENOSYS { return false }
+            if code == EINTR { continue }
+            // When the disk is full, ext4 keeps the blocks that it has allocated so far. This frees them. If it fails, the first
+            // error is still the one to report.
+            ftruncate(descriptor.number, off_t(size))
+            throw FileError(errno: code, "\(path)")
+        }
+        return true
+    }
+
+    /// Writes the content to disk, so that it survives a power failure.
+    package func sync() throws(FileError) { try checked("\(path)") { fdatasync(descriptor.number) } }
+
+    /// Takes an exclusive lock on the file (flock), which lasts until the file is closed.
+    ///
+    /// - Returns: false if another process has locked it.
+    package mutating func tryLock() throws(FileError) -> Bool {
+        do {
+            try checked("\(path)") { flock(descriptor.number, LOCK_EX | LOCK_NB) }
+            isLocked = true
+        } catch  where error.reason == .busy {
+            return false
+        }
+        return true
+    }
+
+    deinit {
+        // Unlock explicitly. Closing does not release the lock while another descriptor refers to the same open file. A process
+        // that was just forked has such a descriptor until it calls exec.
+        if isLocked { flock(descriptor.number, LOCK_UN) }
+    }
+}
+
+/// Reads a file from one offset to another in pieces of ``RootedFiles/pieceBytes``, with one buffer.
+package struct FilePieces: ~Copyable, Sendable {
+    package let file: RegularFile
+    /// Where the next piece begins.
+    package private(set) var offset: Int64
+    private let end: Int64
+    private let buffer: Buffer
+
+    /// A buffer that is freed with its owner.
+    ///
+    /// Not private: optimised builds of other modules link to it if one of their types contains its owner.
+    struct Buffer: ~Copyable, @unchecked Sendable {
+        // Sendable: it has one owner, which lends its address only during a call.
+        let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: RootedFiles.pieceBytes, alignment: 4096)
+        deinit { bytes.deallocate() }
+    }
+
+    /// - Parameters:
+    ///   - offset: the first byte to read.
+    ///   - count: maximum number of bytes to read; nil reads to the end of the file.
+    package init(_ file: consuming RegularFile, from offset: Int64 = 0, count: Int64? = nil) {
+        posix_fadvise(file.descriptor.number, off_t(offset), off_t(count ?? 0), POSIX_FADV_SEQUENTIAL)
+        self.file = file
+        self.offset = offset
+        let (end, overflow) = offset.addingReportingOverflow(count ?? .max)
+        self.end = overflow ? .max : end
+        buffer = Buffer()
+    }
+
+    /// Calls `body` with the next piece.
+    ///
+    /// - Returns: what `body` returned; nil at the end.
+    package mutating func next<Value>(
+        _ body: (UnsafeRawBufferPointer) throws -> Value
+    ) throws -> Value? {
+        let count = Int(min(Int64(RootedFiles.pieceBytes), end - offset))
+        let got = try file.read(at: offset, into: UnsafeMutableRawBufferPointer(rebasing: buffer.bytes[..<count]))
+        if got == 0 { return nil }
+        offset += Int64(got)
+        return try body(UnsafeRawBufferPointer(rebasing: buffer.bytes[..<got]))
+    }
+}

@@ -1,0 +1,58 @@
+import CLinux
+@_exported import DurationText
+import Glibc
+
+/// # SystemThreads
+///
+/// Threads for blocking work: event loops, blocking libraries, files. Swift's own pool has only one thread per core and must not
+/// be blocked.
+///
+/// All signals are blocked on these threads, because the program's other threads handle them. The only exception is the signal of
+/// the profiler. Thread names are cut to 15 bytes by Linux. They appear in `ps -T`, in `top` and in profiles.
+package enum SystemThread {
+    /// The system refused to start a thread.
+    package struct Refusal: Error, CustomStringConvertible {
+        /// An errno: EAGAIN at the limit on threads, ENOMEM if there is no memory for a stack.
+        package let code: Int32
+
+        package var description: String {
+            "the system refused a new thread: \(String(cString: strerror(code))). Raise the thread limit (ulimit -u, TasksMax)."
+        }
+    }
+
+    /// Runs `body` on a new thread, which ends with it.
+    ///
+    /// - Parameter stackBytes: 0 for the system's default size. Only the pages that are used take memory.
+    package static func start(
+        _ name: String, stackBytes: Int = 0, _ body: @escaping @Sendable () -> Void
+    ) throws(Refusal) {
+        try start(name, stackBytes, body, nil)
+    }
+
+    /// The same for a thread that the caller must join or detach.
+    package static func startJoinable(_ name: String, _ body: @escaping @Sendable () -> Void) throws(Refusal)
+        -> pthread_t
+    {
+        var thread = pthread_t()
+        try start(name, 0, body, &thread)
+        return thread
+    }
+
+    private final class Body: Sendable {
+        let run: @Sendable () -> Void
+        init(_ run: @escaping @Sendable () -> Void) { self.run = run }
+    }
+
+    private static func start(
+        _ name: String, _ stackBytes: Int, _ body: @escaping @Sendable () -> Void,
+        _ thread: UnsafeMutablePointer<pthread_t>?
+    ) throws(Refusal) {
+        let kept = Unmanaged.passRetained(Body(body))
+        let code = gaia_thread_start(
+            name, stackBytes, { Unmanaged<Body>.fromOpaque($0).takeRetainedValue().run() }, kept.toOpaque(), thread)
+        guard code == 0 else {
+            kept.release()
+            throw Refusal(code: code)
+        }
+    }
+}

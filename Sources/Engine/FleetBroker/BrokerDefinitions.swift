@@ -1,0 +1,195 @@
+import AMQPClient
+import FleetModel
+
+/// The fleet's topology, limits and users as definitions that RabbitMQ can import (`rabbitmqctl import_definitions`).
+///
+/// There are two documents. You can import ``topology`` at any time. Import ``users`` only once: the users in it have no
+/// passwords, so importing them again would remove the existing passwords.
+package struct BrokerDefinitions: Sendable {
+    package var virtualHost: String
+    /// The prefix of the user names. It allows several fleets to share a broker.
+    package var userPrefix: String
+    package var subsystems: [String]
+
+    package init(virtualHost: String = "gaia", userPrefix: String = "gaia", subsystems: [String]) {
+        self.virtualHost = virtualHost
+        self.userPrefix = userPrefix
+        self.subsystems = subsystems
+    }
+
+    /// A broker user with only the permissions that it needs.
+    package enum Role: String, Sendable, CaseIterable {
+        case worker, dispatcher, web, producer, monitor, `operator`, admin
+
+        /// The exchanges and queues that the role can declare and delete.
+        package var configure: String {
+            switch self {
+            case .worker, .dispatcher, .monitor, .operator: Self.nothing
+            case .web: "^gaia[.]wait[.].+$"
+            case .producer: Self.replyQueues
+            case .admin: Self.everything
+            }
+        }
+
+        /// The exchanges that the role can publish to. Results reach a `reply_to` queue through `amq.default`.
+        package var write: String {
+            switch self {
+            case .worker: "^(amq[.]default|gaia[.](results|events|dead|parked))$"
+            case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
+            case .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
+            // Operators republish dead-lettered messages.
+            case .producer, .operator: "^gaia[.](jobs|enqueue)$"
+            case .monitor: Self.nothing
+            case .admin: Self.everything
+            }
+        }
+
+        /// The queues that the role can consume from.
+        package var read: String {
+            switch self {
+            case .worker: "^gaia[.]jobs[.].+$"
+            case .dispatcher: "^gaia[.](enqueue|unroutable)$"
+            case .web: "^gaia[.](live|(jobs|wait)[.].+)$"
+            case .producer: Self.replyQueues
+            case .monitor: Self.nothing
+            case .operator: "^gaia[.](dead|unroutable)$"
+            case .admin: Self.everything
+            }
+        }
+
+        /// The role's tags, which give access to the management plugin.
+        package var tags: [String] { self == .operator || self == .monitor ? ["monitoring"] : [] }
+
+        private static let nothing = "^$"
+        private static let everything = "^gaia[.].+$"
+        /// Queues named by the broker, and the reply queues of `gaia enqueue`.
+        private static let replyQueues = "^(amq[.]gen-|gaia[.]reply[.]).+$"
+    }
+
+    package func user(_ role: Role) -> String { "\(userPrefix)-\(role.rawValue)" }
+
+    /// Virtual host, policies, exchanges, queues and bindings.
+    package var topology: String {
+        let topology = FleetBroker.topology(subsystems: subsystems, live: true)
+        let host = JSONValue.string(virtualHost)
+        return Self.document([
+            ("vhosts", [.object(["name": .string(virtualHost)])]),
+            (
+                "policies",
+                Self.limits.map { limit in
+                    .object([
+                        "vhost": host, "name": .string(limit.name), "pattern": .string(limit.pattern),
+                        "apply-to": .string("queues"), "priority": .number(0),
+                        "definition": .object(limit.definition),
+                    ])
+                }
+            ),
+            (
+                "exchanges",
+                topology.exchanges.map { exchange in
+                    .object([
+                        "vhost": host, "name": .string(exchange.name), "type": .string(exchange.kind),
+                        "durable": .bool(exchange.durable), "auto_delete": .bool(exchange.autoDelete),
+                        "internal": .bool(false), "arguments": JSONValue(exchange.arguments),
+                    ])
+                }
+            ),
+            (
+                "queues",
+                topology.queues.map { queue in
+                    .object([
+                        "vhost": host, "name": .string(queue.name), "durable": .bool(queue.durable),
+                        "auto_delete": .bool(queue.autoDelete), "arguments": JSONValue(queue.arguments),
+                    ])
+                }
+            ),
+            (
+                "bindings",
+                topology.bindings.map { binding in
+                    let (kind, name) =
+                        switch binding.destination {
+                        case .queue(let name): ("queue", name)
+                        case .exchange(let name): ("exchange", name)
+                        }
+                    return .object([
+                        "vhost": host, "source": .string(binding.exchange), "destination": .string(name),
+                        "destination_type": .string(kind), "routing_key": .string(binding.routingKey),
+                        "arguments": JSONValue(binding.arguments),
+                    ])
+                }
+            ),
+        ])
+    }
+
+    /// The users and their permissions. The users cannot log in until you set their passwords.
+    package var users: String {
+        Self.document([
+            (
+                "users",
+                Role.allCases.map { role in
+                    .object([
+                        "name": .string(user(role)), "tags": .array(role.tags.map { .string($0) }),
+                    ])
+                }
+            ),
+            (
+                "permissions",
+                Role.allCases.map { role in
+                    .object([
+                        "user": .string(user(role)), "vhost": .string(virtualHost),
+                        "configure": .string(role.configure), "write": .string(role.write),
+                        "read": .string(role.read),
+                    ])
+                }
+            ),
+        ])
+    }
+
+    // MARK: Limits
+
+    private struct Limit {
+        let name: String
+        let pattern: String
+        let definition: [String: JSONValue]
+    }
+
+    /// Queue limits. They are policies and not queue arguments, so that operators can change them on a running broker. A full
+    /// queue rejects new messages and drops none.
+    private static let limits: [Limit] = [
+        // Without this limit, a backlog could grow until the broker's disk alarm blocks all publishers, including workers.
+        Limit(
+            name: "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue)$",
+            definition: ["max-length-bytes": .number(Double(8 << 30)), "overflow": .string("reject-publish")]),
+        Limit(
+            name: "gaia-dead-letters", pattern: "^gaia[.](dead|unroutable)$",
+            definition: [
+                "max-length": .number(1_000_000), "max-length-bytes": .number(Double(4 << 30)),
+                "overflow": .string("reject-publish"),
+            ]),
+    ]
+
+    /// Writes each entry on its own line, so that diffs are easy to read.
+    private static func document(_ sections: [(name: String, entries: [JSONValue])]) -> String {
+        let texts = sections.map { section in
+            let lines = section.entries.map { "    \($0.text())" }.joined(separator: ",\n")
+            return "  \"\(section.name)\": [\n\(lines)\n  ]"
+        }
+        return "{\n\(texts.joined(separator: ",\n"))\n}"
+    }
+}
+
+extension JSONValue {
+    /// - Precondition: the values are strings, integers or booleans, as in the fleet's topology.
+    fileprivate init(_ arguments: [String: AMQPValue]) {
+        self = .object(
+            Dictionary(
+                uniqueKeysWithValues: arguments.map { name, value in
+                    switch value {
+                    case .string(let text): (name, .string(text))
+                    case .int(let number): (name, .number(Double(number)))
+                    case .bool(let truth): (name, .bool(truth))
+                    default: preconditionFailure("definitions do not support the type of the argument \(name)")
+                    }
+                }))
+    }
+}

@@ -1,0 +1,72 @@
+import FleetModel
+
+/// # FleetBroker
+///
+/// The fleet's exchanges and queues, and the format of its messages: jobs, results, events and dead letters. The format uses only
+/// standard AMQP properties and headers, so producers in any language need nothing but an AMQP client.
+///
+/// ```
+///  producer ──type──▶ gaia.jobs ──<subsystem>.#──▶ gaia.jobs.<subsystem> ──▶ worker
+///       urgent.type ──▶        └─urgent.<subsystem>.#─▶ gaia.jobs.<subsystem>.high ──▶ the same worker, first
+///                        └─ unroutable ─▶ gaia.unroutable                       │
+///                                                                               ├─▶ gaia.results  <type>.<outcome>
+///  dispatcher ◀── gaia.enqueue ◀── requests (delay, batch)                      ├─▶ reply_to
+///                                                                               ├─▶ gaia.events   job.*
+///                                                                               ├─▶ gaia.parked   back to gaia.jobs after a pause
+///                                                                               └─▶ gaia.dead     rejected messages
+/// ```
+package enum FleetBroker {
+    /// Where jobs are published; the routing key is the job's type.
+    package static let jobsExchange = "gaia.jobs"
+    package static let resultsExchange = "gaia.results"
+    package static let eventsExchange = "gaia.events"
+    /// A stream that keeps all events for a while. `gaia web` gives them to its clients.
+    package static let liveStream = "gaia.live"
+    /// Dead letters: messages that no worker can run. Their headers have the reason.
+    package static let deadExchange = "gaia.dead"
+    package static let deadQueue = "gaia.dead"
+    /// Jobs that a worker of another release may be able to run. The broker returns each to ``jobsExchange`` after a pause.
+    package static let parkedExchange = "gaia.parked"
+    /// Jobs of types for which there is no queue.
+    package static let unroutableExchange = "gaia.unroutable"
+    package static let unroutableQueue = "gaia.unroutable"
+    /// Requests to the dispatcher are published here, with any routing key. Producers need write permission for this exchange
+    /// only.
+    package static let enqueueExchange = "gaia.enqueue"
+    /// The queue of requests to the dispatcher.
+    package static let enqueueQueue = "gaia.enqueue"
+
+    /// The prefix of producers' reply queues.
+    package static let replyPrefix = "gaia.reply."
+    /// The prefix of dispatchers' reply queues, for HTTP clients that wait for results. It differs from ``replyPrefix`` so that
+    /// permissions can keep producers and dispatchers out of each other's queues.
+    package static let waitPrefix = "gaia.wait."
+
+    /// The queue of a subsystem's jobs.
+    package static func jobsQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem)" }
+
+    /// The queue of a subsystem's urgent jobs. It is a separate queue because quorum queues have no priorities before RabbitMQ 4.
+    package static func urgentQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem).high" }
+
+    /// The queue of a subsystem's parked jobs. The broker stops returning them while a job queue is full, so each subsystem has its own.
+    package static func parkedQueue(_ subsystem: String) -> String { "gaia.parked.\(subsystem)" }
+
+    /// The subsystem that a job queue belongs to.
+    package static func subsystem(ofQueue queue: String) -> String {
+        let name = queue.hasPrefix("gaia.jobs.") ? queue.dropFirst("gaia.jobs.".count) : queue[...]
+        return String(name.hasSuffix(".high") ? name.dropLast(".high".count) : name)
+    }
+
+    /// Whether a queue is for urgent jobs.
+    package static func isUrgent(queue: String) -> Bool { queue.hasSuffix(".high") }
+
+    /// The prefix of the routing key of an urgent job, before the type.
+    package static let urgentPrefix = "\(JobType.urgentLane)."
+
+    /// How often the broker redelivers a message before it dead-letters it. The limit only has to end an endless loop, because
+    /// the ledger counts attempts. It is high because the crash of a worker counts for all messages that it had prefetched.
+    package static let deliveryLimit: Int64 = 50
+    /// The redelivery limit of the queues for dead letters. It should never be reached, because the broker would drop the
+    /// message.
+    package static let deadLetterDeliveryLimit: Int64 = 1_000_000
+}

@@ -1,0 +1,128 @@
+import AMQPClient
+import FleetModel
+import Logging
+import Synchronization
+
+/// Publishes jobs to the fleet, with publisher confirms.
+///
+/// ```swift
+/// let producer = JobProducer(configuration, logger: logger)
+/// async let link: Void = producer.run()
+/// let outcomes = await producer.enqueue([try Job(Greet(name: "Ada"), key: "greet-ada")])
+/// await producer.close()
+/// ```
+package final class JobProducer: Sendable {
+    package let publisher: AMQPPublisher
+    private let queues: QueueLookup
+
+    /// - Parameter topology: declared after each connect. Leave it out if the user has no permission to declare.
+    package init(
+        _ configuration: AMQPConfiguration, topology: AMQPTopology = AMQPTopology(),
+        publishTimeout: Duration = .seconds(30), logger: Logger
+    ) {
+        publisher = AMQPPublisher(
+            configuration: configuration, topology: topology, publishTimeout: publishTimeout, logger: logger)
+        queues = QueueLookup(configuration, timeout: publishTimeout)
+    }
+
+    /// Connects, and reconnects when the connection is lost, until ``close()`` is called. Throws only errors that a retry cannot
+    /// fix.
+    package func run() async throws(AMQPError) { try await publisher.run() }
+
+    /// Closes the connection.
+    package func close() async { await publisher.close() }
+
+    /// Publishes jobs and waits until the broker has confirmed them. Jobs whose subsystem has no queue are not published.
+    ///
+    /// - Returns: an outcome for each job, in the same order. After `unknown`, enqueue the job again with the same key: it may or
+    ///   may not be in the queue. A duplicate does no harm.
+    package func enqueue(_ jobs: [Job]) async -> [EnqueueOutcome] {
+        let missing = await queues.missing(for: jobs)
+        if missing.isEmpty { return await publish(jobs) }
+        var published = await publish(jobs.filter { !missing.contains($0.type.subsystem) })[...]
+        return jobs.map { job in
+            missing.contains(job.type.subsystem)
+                ? .failed("\(UnknownJobType(type: job.type))") : published.removeFirst()
+        }
+    }
+
+    private func publish(_ jobs: [Job]) async -> [EnqueueOutcome] {
+        let now = WallClock.milliseconds
+        return await publisher.publish(jobs.map { $0.message(publishedAt: now) }).map { EnqueueOutcome($0) }
+    }
+}
+
+/// Checks whether subsystems have a queue. Publishing does not show this, not even with mandatory messages, because messages
+/// without a queue are routed to `gaia.unroutable`.
+private final class QueueLookup: Sendable {
+    private let configuration: AMQPConfiguration
+    /// Subsystems that are known to have a queue.
+    private let seen = Mutex<Set<String>>([])
+    /// Running checks, which concurrent callers share.
+    private let checks = Mutex<[String: Task<Bool?, Never>]>([:])
+
+    init(_ configuration: AMQPConfiguration, timeout: Duration) {
+        var configuration = configuration
+        configuration.connectTimeout = min(configuration.connectTimeout, timeout)
+        self.configuration = configuration
+    }
+
+    /// - Returns: the subsystems of these jobs that have no queue. If the broker does not answer, a subsystem is not included.
+    func missing(for jobs: [Job]) async -> Set<String> {
+        let open = seen.withLock { seen in
+            var open: Set<String> = []
+            var last = ""
+            for job in jobs where job.type.subsystem != last {
+                last = job.type.subsystem
+                if !seen.contains(last) { open.insert(last) }
+            }
+            return open
+        }
+        var missing: Set<String> = []
+        for subsystem in open {
+            switch await hasQueue(subsystem) {
+            case true?: seen.withLock { _ = $0.insert(subsystem) }
+            case false?: missing.insert(subsystem)
+            // The broker did not answer. Publishing will show whether it works.
+            case nil: break
+            }
+        }
+        return missing
+    }
+
+    private func hasQueue(_ subsystem: String) async -> Bool? {
+        let check = checks.withLock { checks in
+            if let check = checks[subsystem] { return check }
+            let check = Task<Bool?, Never> { [configuration] in
+                try? await AMQPSession.withConnection(configuration) { session in
+                    try await session.queueStatus(FleetBroker.jobsQueue(subsystem)) != nil
+                }
+            }
+            checks[subsystem] = check
+            return check
+        }
+        let answer = await check.value
+        checks.withLock { $0[subsystem] = nil }
+        return answer
+    }
+}
+
+/// Whether a job reached the broker.
+package enum EnqueueOutcome: Sendable, Equatable {
+    /// The broker has stored the job.
+    case queued
+    /// The job is not in the broker. Fix the cause and publish it again.
+    case failed(String)
+    /// The connection was lost before the confirm, so the job may be in the broker. Publish it again with the same key.
+    case unknown(String)
+
+    package init(_ outcome: AMQPPublishOutcome) {
+        switch outcome {
+        case .confirmed: self = .queued
+        case .returned(let code, let reason): self = .failed("there is no queue for it: \(code) \(reason)")
+        case .refused: self = .failed("the broker rejected it: the queue is full or has lost its majority")
+        case .unknown(let reason): self = .unknown(reason)
+        case .notSent(let reason), .unsendable(let reason): self = .failed(reason)
+        }
+    }
+}

@@ -1,0 +1,134 @@
+import AMQPClient
+import FleetObservability
+import Synchronization
+
+/// The state and history of a connection to the broker, from its events. Used for health and metrics.
+package final class LinkStatus: Sendable {
+    private struct State {
+        var isUp = false
+        var since = ContinuousClock.now
+        var connects = 0
+        var losses = 0
+        var failures = 0
+        var error: String?
+        var blockedSince: ContinuousClock.Instant?
+        var blockedBefore: Duration = .zero
+        var blockedReason = ""
+        var consumersCancelled = 0
+        /// The broker's errors for refused consumers, by queue.
+        var refusals: [String: String] = [:]
+
+        mutating func unblock(_ now: ContinuousClock.Instant) {
+            if let since = blockedSince { blockedBefore += now - since }
+            blockedSince = nil
+        }
+    }
+
+    /// What the connection is for, such as `publish`.
+    package let role: String
+    /// The kind of process, such as `worker`.
+    package let part: String
+    private let state = Mutex(State())
+
+    package init(role: String, part: String) {
+        self.role = role
+        self.part = part
+    }
+
+    /// Records an event. Call it from the connection's `onEvent`.
+    package func note(_ event: AMQPLinkEvent) {
+        state.withLock { state in
+            let now = ContinuousClock.now
+            switch event {
+            case .connected:
+                (state.isUp, state.since, state.error) = (true, now, nil)
+                state.connects += 1
+            case .disconnected(let error):
+                (state.isUp, state.since, state.error) = (false, now, "\(error)")
+                state.losses += 1
+                state.refusals = [:]
+                state.unblock(now)
+            case .retrying(_, let error):
+                state.error = "\(error)"
+                state.failures += 1
+            case .consumerCancelled: state.consumersCancelled += 1
+            case .consumerRefused(let queue, let error): state.refusals[queue] = "\(error)"
+            case .consumerRestored(let queue): state.refusals[queue] = nil
+            case .blocked(let reason):
+                if state.blockedSince == nil { state.blockedSince = now }
+                state.blockedReason = reason
+            case .unblocked: state.unblock(now)
+            case .channelRenewed: break
+            }
+        }
+    }
+
+    /// When the current connection was opened. Nil if there is none.
+    package var connectedSince: ContinuousClock.Instant? { state.withLock { $0.isUp ? $0.since : nil } }
+
+    /// Adds problems and facts to a health report.
+    package func describe(in health: inout ComponentHealth) {
+        let state = state.withLock { $0 }
+        let now = ContinuousClock.now
+        health.facts["\(role)_connected"] = .flag(state.isUp)
+        health.facts["\(role)_reconnects"] = .number(Double(max(0, state.connects - 1)))
+        if !state.isUp {
+            let seconds = Int((now - state.since) / .seconds(1))
+            let reason = state.error.map { ": \($0)" } ?? ""
+            health.worsen(.fail, "no connection to the broker to \(role) for \(seconds) s\(reason)")
+        } else if let since = state.blockedSince {
+            let seconds = Int((now - since) / .seconds(1))
+            health.worsen(
+                .warn, "the broker has blocked publishing for \(seconds) s (\(state.blockedReason)): check its alarms")
+        }
+        if let (queue, reason) = state.refusals.min(by: { $0.key < $1.key }) {
+            health.worsen(.fail, "cannot consume from \(queue): \(reason)")
+        }
+    }
+
+    /// For `MetricsRegistry.collect(_:)`.
+    package func samples() -> [MetricSample] {
+        let state = state.withLock { $0 }
+        let blocked = state.blockedBefore + (state.blockedSince.map { .now - $0 } ?? .zero)
+        let labels = [("part", part), ("role", role)]
+        return [
+            MetricSample(
+                "gaia_broker_link_up", .gauge, help: "Whether there is a connection to the broker.", labels,
+                value: state.isUp ? 1 : 0),
+            MetricSample(
+                "gaia_broker_connects_total", .counter, help: "Connections to the broker that were opened.", labels,
+                value: Double(state.connects)),
+            MetricSample(
+                "gaia_broker_losses_total", .counter, help: "Connections to the broker that were lost.", labels,
+                value: Double(state.losses)),
+            MetricSample(
+                "gaia_broker_connect_failures_total", .counter,
+                help: "Failed attempts to connect to the broker.", labels, value: Double(state.failures)),
+            MetricSample(
+                "gaia_broker_blocked_seconds_total", .counter,
+                help: "Time for which an alarm of the broker blocked publishing.", labels,
+                value: blocked / .seconds(1)),
+            MetricSample(
+                "gaia_broker_consumers_cancelled_total", .counter,
+                help: "Consumers that the broker cancelled because their queue was deleted or lost its leader.", labels,
+                value: Double(state.consumersCancelled)),
+        ]
+    }
+}
+
+extension AMQPPublisher {
+    /// For `MetricsRegistry.collect(_:)`.
+    ///
+    /// - Parameter part: the kind of process, such as `worker`.
+    package func samples(part: String) -> [MetricSample] {
+        let counts = counts
+        return [
+            ("confirmed", counts.confirmed), ("returned", counts.returned), ("refused", counts.refused),
+            ("unknown", counts.unknown), ("not-sent", counts.notSent),
+        ].map { outcome, count in
+            MetricSample(
+                "gaia_broker_published_total", .counter, help: "Published messages, by outcome.",
+                [("part", part), ("outcome", outcome)], value: Double(count))
+        }
+    }
+}

@@ -1,0 +1,176 @@
+import AMQPClient
+import FleetModel
+
+/// The content type of results and events.
+let cloudEvent = "application/cloudevents+json"
+
+extension JobResult {
+    /// The result for all subscribers: exchange `gaia.results`, routing key `<type>.<outcome>`.
+    package func message(correlationID: String?) -> AMQPMessage {
+        AMQPMessage(
+            exchange: FleetBroker.resultsExchange, routingKey: "\(type).\(state.rawValue)",
+            properties: properties(correlationID), body: document)
+    }
+
+    /// A copy of the result for the queue in the job's `reply_to`.
+    package func reply(to queue: String, correlationID: String?) -> AMQPMessage {
+        AMQPMessage(exchange: "", routingKey: queue, properties: properties(correlationID), body: document)
+    }
+
+    /// The events of a job that ended without an attempt that could report it. Their ids and their time come from the result, so
+    /// they are the same if they are published again.
+    package func events(of job: Job) -> [AMQPMessage] {
+        guard let kind = JobEvent.Kind(ending: state) else { return [] }
+        let event = JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }).message(of: self)
+        guard let subject = job.subject, state != .cancelled else { return [event] }
+        return [event, UsabilityEvent(.failed, job: job, subject: subject, attempt: attempt).message(of: self)]
+    }
+
+    private func properties(_ correlationID: String?) -> AMQPProperties {
+        var properties = AMQPProperties()
+        properties.contentType = cloudEvent
+        properties.messageID = id
+        properties.correlationID = correlationID ?? identity.key
+        properties.type = "gaia.job.\(state.rawValue)"
+        properties.appID = "gaia"
+        return properties
+    }
+}
+
+extension Rejection {
+    /// The rejected message for `gaia.dead`, with the reason in its headers. Its expiration is removed, or the broker would drop
+    /// it. If it does not fit into a frame, properties are cut and headers removed, and ``JobHeader/shortened`` says which.
+    ///
+    /// - Parameter frameMax: the largest frame that can be sent, in bytes.
+    package func deadLetter(_ delivery: AMQPDelivery, worker: String, frameMax: Int) -> AMQPMessage {
+        var properties = delivery.properties
+        properties.expiration = nil
+        // The broker checks that user_id is the publishing user, which is now our own.
+        properties.userID = nil
+        let ours: [String: AMQPValue] = [
+            JobHeader.reason: .string(reason.rawValue),
+            JobHeader.error: .string(String(String.UnicodeScalarView(description.unicodeScalars.prefix(1_000)))),
+            JobHeader.queue: .string(delivery.queue),
+            JobHeader.worker: .string(worker),
+        ]
+        properties.headers.merge(ours) { $1 }
+        properties.shorten(toFit: frameMax, keeping: Set(ours.keys))
+        return AMQPMessage(
+            exchange: FleetBroker.deadExchange,
+            routingKey: String(delivery.routingKey.prefix(utf8Count: AMQPProperties.textBytesMax)), mandatory: true,
+            properties: properties, body: delivery.body)
+    }
+
+    /// An event that reports the rejection, and a copy for the message's `reply_to`, if it has one.
+    package func notices(_ delivery: AMQPDelivery, worker: String) -> [AMQPMessage] {
+        let key = delivery.properties.messageID ?? ""
+        let body = CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
+            json.member("job", delivery.properties.type ?? delivery.routingKey)
+            json.member("key", key)
+            json.member("outcome", "rejected")
+            json.member("reason", reason.rawValue)
+            json.member("message", description)
+        }
+        var event = AMQPMessage.event(
+            "job.rejected", body, correlationID: delivery.properties.correlationID ?? delivery.properties.messageID)
+        event.properties.shortenTexts()
+        var notices = [event]
+        if let queue = delivery.properties.replyTo, !queue.isEmpty, !delivery.flaws.contains(.invalidUTF8) {
+            notices.append(AMQPMessage(exchange: "", routingKey: queue, properties: event.properties, body: body))
+        }
+        return notices
+    }
+}
+
+extension AMQPMessage {
+    /// - Parameter type: the event's type, which is also the routing key.
+    package static func event(_ type: String, _ body: [UInt8], correlationID: String?) -> AMQPMessage {
+        var properties = AMQPProperties()
+        properties.contentType = cloudEvent
+        properties.correlationID = correlationID
+        properties.type = "gaia.\(type)"
+        properties.appID = "gaia"
+        return AMQPMessage(exchange: FleetBroker.eventsExchange, routingKey: type, properties: properties, body: body)
+    }
+}
+
+/// An event about a job, published to `gaia.events`.
+package struct JobEvent: Sendable {
+    package enum Kind: String, Sendable {
+        case retrying, snoozed, progress, discarded, cancelled, indeterminate
+
+        /// The event for a final state. Nil for success, which only has a result.
+        package init?(ending state: JobState) {
+            switch state {
+            case .discarded: self = .discarded
+            case .cancelled: self = .cancelled
+            case .indeterminate: self = .indeterminate
+            default: return nil
+            }
+        }
+    }
+
+    let kind: Kind
+    let job: Job
+    let attempt: Int
+    let content: (name: StaticString, json: String)?
+    let delay: Duration?
+
+    /// - Parameter content: an additional member of the event's data: its name and JSON text.
+    package init(
+        _ kind: Kind, job: Job, attempt: Int, content: (name: StaticString, json: String)? = nil, delay: Duration? = nil
+    ) {
+        self.kind = kind
+        self.job = job
+        self.attempt = attempt
+        self.content = content
+        self.delay = delay
+    }
+
+    /// - Parameter result: the stored result that the event comes from, if it does. Without one, each call makes a new event.
+    package func message(of result: JobResult? = nil) -> AMQPMessage {
+        let type = "job.\(kind.rawValue)"
+        let body = CloudEvent.document(
+            id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: job.key,
+            time: result?.finishedAt
+        ) { json in
+            json.member("job", job.type.name)
+            json.member("key", job.key)
+            json.member("attempt", attempt)
+            if let delay { json.member("retry_in_ms", delay.milliseconds) }
+            if let subject = job.subject { json.member("for", subject) }
+            if let content { json.member(content.name, json: content.json) }
+        }
+        return .event(type, body, correlationID: job.correlationID ?? job.key)
+    }
+}
+
+extension Settlement {
+    /// The events of an attempt that ended like this.
+    ///
+    /// - Parameters:
+    ///   - took: the job's age at the end of the attempt.
+    ///   - slow: a job with a subject that took longer causes the event `usability.slow`.
+    package func events(
+        _ job: Job, attempt: Int, worker: String, took: Duration, slow: Duration
+    ) -> [AMQPMessage] {
+        let (kind, delay): (JobEvent.Kind?, Duration?) =
+            switch self {
+            case .retry(_, let delay, _): (.retrying, delay)
+            case .snooze(let delay): (.snoozed, delay)
+            case .succeed, .discard, .cancel, .markIndeterminate, .handBack: (JobEvent.Kind(ending: state), nil)
+            }
+        var events: [AMQPMessage] = []
+        if let kind {
+            let error = failure?.document(attempt: attempt, worker: worker)
+            events.append(
+                JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }, delay: delay).message()
+            )
+        }
+        guard let subject = job.subject else { return events }
+        return events
+            + UsabilityEvent.Kind.kinds(of: self, slow: took > slow).map {
+                UsabilityEvent($0, job: job, subject: subject, attempt: attempt, took: took).message()
+            }
+    }
+}

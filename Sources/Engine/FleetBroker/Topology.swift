@@ -1,0 +1,79 @@
+import AMQPClient
+import FleetModel
+
+extension FleetBroker {
+    /// All exchanges, queues and bindings of the fleet, with queues for these subsystems. It can be declared repeatedly.
+    ///
+    /// - Parameter live: whether to include ``liveStream``, which only `gaia web` needs.
+    package static func topology(subsystems: some Sequence<String>, live: Bool = false) -> AMQPTopology {
+        var topology = AMQPTopology()
+        topology.exchanges = [
+            AMQPExchange(
+                name: jobsExchange, kind: "topic", arguments: ["alternate-exchange": .string(unroutableExchange)]),
+            AMQPExchange(name: resultsExchange, kind: "topic"),
+            AMQPExchange(name: eventsExchange, kind: "topic"),
+            AMQPExchange(name: enqueueExchange, kind: "fanout"),
+            AMQPExchange(name: deadExchange, kind: "fanout"),
+            AMQPExchange(name: unroutableExchange, kind: "fanout"),
+            AMQPExchange(name: parkedExchange, kind: "topic"),
+        ]
+        topology.queues = [
+            AMQPQueue(name: deadQueue, arguments: quorumWithHighLimit),
+            AMQPQueue(name: unroutableQueue, arguments: quorumWithHighLimit),
+            AMQPQueue(name: enqueueQueue, arguments: quorumWithDeadLetters),
+        ]
+        topology.bindings = [
+            AMQPBinding(queue: enqueueQueue, exchange: enqueueExchange, routingKey: ""),
+            AMQPBinding(queue: deadQueue, exchange: deadExchange, routingKey: ""),
+            AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
+        ]
+        for subsystem in Set(subsystems).sorted() {
+            for (queue, prefix) in [(jobsQueue(subsystem), ""), (urgentQueue(subsystem), urgentPrefix)] {
+                topology.queues.append(AMQPQueue(name: queue, arguments: quorumWithDeadLetters))
+                let types = "\(prefix)\(subsystem).#"
+                topology.bindings += [
+                    AMQPBinding(queue: queue, exchange: jobsExchange, routingKey: types),
+                    AMQPBinding(queue: parkedQueue(subsystem), exchange: parkedExchange, routingKey: types),
+                ]
+            }
+            topology.queues.append(AMQPQueue(name: parkedQueue(subsystem), arguments: returningToJobs))
+        }
+        if live {
+            topology.queues.append(AMQPQueue(name: liveStream, arguments: stream))
+            topology.bindings.append(AMQPBinding(queue: liveStream, exchange: eventsExchange, routingKey: "#"))
+        }
+        return topology
+    }
+
+    /// - Parameter offset: a number, or `last` for the last events that were written together.
+    package static func liveSubscription(from offset: AMQPValue) -> AMQPSubscription {
+        AMQPSubscription(queue: liveStream, prefetch: 256, arguments: ["x-stream-offset": offset])
+    }
+
+    /// The broker deletes only whole segment files, so they are small.
+    private static let stream: [String: AMQPValue] = [
+        "x-queue-type": .string("stream"), "x-max-age": .string("24h"), "x-max-length-bytes": .int(1 << 30),
+        "x-stream-max-segment-size-bytes": .int(8 << 20),
+    ]
+
+    private static let quorum: [String: AMQPValue] = ["x-queue-type": .string("quorum")]
+
+    /// For dead letters. Reading a message and returning it counts as a delivery, and above the limit the broker drops the
+    /// message. Since RabbitMQ 4.0 the default limit is only 20.
+    private static let quorumWithHighLimit: [String: AMQPValue] = quorum.merging([
+        "x-delivery-limit": .int(deadLetterDeliveryLimit)
+    ]) { $1 }
+
+    /// At-least-once dead-lettering works only with `reject-publish`.
+    private static let quorumWithDeadLetters: [String: AMQPValue] = quorum.merging([
+        "x-delivery-limit": .int(deliveryLimit),
+        "x-dead-letter-exchange": .string(deadExchange),
+        "x-dead-letter-strategy": .string("at-least-once"),
+        "x-overflow": .string("reject-publish"),
+    ]) { $1 }
+
+    /// The queue has no consumer. When a message expires, the broker publishes it to `gaia.jobs` with its routing key.
+    private static let returningToJobs: [String: AMQPValue] = quorumWithDeadLetters.merging([
+        "x-dead-letter-exchange": .string(jobsExchange)
+    ]) { $1 }
+}

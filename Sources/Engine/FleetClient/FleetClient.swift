@@ -1,0 +1,150 @@
+import AMQPClient
+import FleetModel
+import Logging
+import ServiceLifecycle
+
+/// # FleetClient
+///
+/// Sends jobs and waits for their results. It needs the broker, but no database.
+///
+/// ```swift
+/// let greeting = try await FleetClient(url: url).withConnection { client in
+///     try await client.send(Greet(name: "Ada"), key: "greet-ada").value(within: .seconds(30))
+/// }
+/// ```
+///
+/// ```
+///  send ─▶ middleware ─▶ BrokerTransport ─┬─▶ gaia.jobs ──────────────────────────▶ worker
+///                                         └─▶ gaia.enqueue ─▶ dispatcher (delay) ─▶   │
+///  JobHandle ◀── PendingReplies ◀── gaia.reply.… ◀────────────────────────────────────┘
+/// ```
+///
+/// Use one client for the whole process. Run it as a service, or with ``withConnection(isolation:_:)``. It reconnects by itself.
+package struct FleetClient: Service {
+    private let transport: any JobTransport
+    private let name: String
+    private let middleware: [any JobMiddleware]
+
+    /// The most jobs in one call of `send`.
+    package static let jobsMax = EnqueueRequest.jobsMax
+
+    /// - Parameters:
+    ///   - configuration: the broker. Its `connectionName` is stored with each job, as the producer.
+    ///   - middleware: called around each `send`.
+    ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
+    package init(
+        _ configuration: AMQPConfiguration, middleware: [any JobMiddleware] = [], timeout: Duration = .seconds(30),
+        logger: Logger = Logger(label: "gaia.client")
+    ) {
+        self.init(
+            transport: BrokerTransport(configuration, timeout: timeout, logger: logger),
+            name: configuration.connectionName, middleware: middleware)
+    }
+
+    /// The same with a URL such as `amqp://user:password@localhost:5672/gaia`.
+    ///
+    /// - Parameter name: the producer's name in the ledger and in RabbitMQ's management UI.
+    package init(
+        url: String, name: String = "gaia client", middleware: [any JobMiddleware] = [],
+        timeout: Duration = .seconds(30), logger: Logger = Logger(label: "gaia.client")
+    ) throws {
+        var configuration = try AMQPConfiguration(url: url)
+        configuration.connectionName = name
+        self.init(configuration, middleware: middleware, timeout: timeout, logger: logger)
+    }
+
+    package init(transport: any JobTransport, name: String, middleware: [any JobMiddleware]) {
+        (self.transport, self.name, self.middleware) = (transport, name, middleware)
+    }
+
+    /// Keeps the client connected until a graceful shutdown, or until the task is cancelled. Call it once.
+    ///
+    /// - Throws: an `AMQPError` that a retry cannot fix, such as a wrong password.
+    package func run() async throws {
+        try await cancelWhenGracefulShutdown { try await transport.run() }
+    }
+
+    /// Keeps the client connected while `body` runs. You cannot use the client afterwards.
+    package func withConnection<Value: Sendable>(
+        isolation: isolated (any Actor)? = #isolation, _ body: (FleetClient) async throws -> Value
+    ) async throws -> Value {
+        try await transport.use { try await body(self) }
+    }
+
+    /// Sends a job, and returns when the fleet has stored it. If you do not need the result, ignore the handle.
+    ///
+    /// - Parameter key: the idempotency key. If you send the same job again, it runs once, and both handles get its result.
+    /// - Throws: ``FleetClientError``, an `AMQPError` that ended the client, or the error of a middleware. After any error you can
+    ///   safely send the job again with the same key.
+    @discardableResult
+    package func send<Parameters: JobParameters>(
+        _ parameters: Parameters, key: String, options: JobOptions = JobOptions()
+    ) async throws -> JobHandle<Parameters> {
+        try await send([(parameters, key)], options: options)[0]
+    }
+
+    /// Sends up to ``jobsMax`` jobs together, which is much faster than one by one.
+    ///
+    /// This is not a transaction. If a job is invalid, none is sent. After other errors the fleet can have some of the jobs, so send
+    /// them all again.
+    ///
+    /// - Returns: a handle for each job, in the same order.
+    @discardableResult
+    package func send<Parameters: JobParameters>(
+        _ jobs: [(parameters: Parameters, key: String)], options: JobOptions = JobOptions()
+    ) async throws -> [JobHandle<Parameters>] {
+        guard jobs.count <= Self.jobsMax else {
+            throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
+        }
+        if jobs.isEmpty { return [] }
+        let unsent = try jobs.map { try options.job($0.parameters, key: $0.key, producer: name) }
+        var handles: [JobHandle<Parameters>] = []
+        try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
+            if let flaw = options.after.flaw(for: changed) { throw FleetClientError.invalid(flaw) }
+            let results = try await transport.send(try changed.map { try options.document($0) })
+            handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1) }
+        }
+        return handles
+    }
+
+    /// Adds a schedule, or changes the one of this name. Each of its ticks creates a job with these parameters and options. You can
+    /// call it at each start: the same schedule changes nothing. It needs a running dispatcher.
+    ///
+    /// - Throws: like ``send(_:key:options:)``. The options `delay` and `after` are invalid here.
+    package func schedule<Parameters: JobParameters>(
+        _ parameters: Parameters, name: String, cron: CronRequest, options: JobOptions = JobOptions()
+    ) async throws {
+        let unsent = try options.job(parameters, key: name, producer: self.name)
+        try await middleware[...].send([unsent], invalid: FleetClientError.invalid) { changed in
+            for job in changed { try await transport.put(schedule: try options.document(job, cron: cron)) }
+        }
+    }
+}
+
+/// Waits for the result message of a job, and returns its body. Nil if the time is over.
+package typealias PendingResult = @Sendable (Duration) async throws -> [UInt8]?
+
+/// Where a client's jobs go: to the broker, or to a recorder in tests.
+package protocol JobTransport: Sendable {
+    /// Runs until its task is cancelled.
+    func run() async throws
+    /// - Returns: a result for each job, in the same order.
+    func send(_ documents: [JobDocument]) async throws -> [PendingResult]
+    func put(schedule: JobDocument) async throws
+}
+
+extension JobTransport {
+    /// Runs while `body` runs. If the transport has failed, its error is thrown, because it is the cause of the body's error.
+    package func use<Value: Sendable>(
+        isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
+    ) async throws -> Value {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { try await self.run() }
+            let result: Result<Value, any Error>
+            do { result = .success(try await body()) } catch { result = .failure(error) }
+            group.cancelAll()
+            try await group.waitForAll()
+            return try result.get()
+        }
+    }
+}

@@ -1,0 +1,54 @@
+import FleetModel
+
+/// When and how a job runs. What is nil is left to the job's type.
+package struct JobOptions: Sendable, Equatable {
+    /// How long to wait before the job runs. A delay needs a running dispatcher.
+    package var delay: Duration?
+    /// How long the job may take in total, from its first claim.
+    package var deadline: Duration?
+    /// The maximum number of attempts, from 1 to 1,000.
+    package var attemptsMax: Int?
+    /// The pauses between attempts.
+    package var backoff: Backoff?
+    /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
+    package var isUrgent: Bool
+    /// The user, lesson or classroom that the job is for.
+    package var subject: String?
+    /// The jobs that it waits for, such as `["api/order-17"]`. This needs a running dispatcher.
+    package var after: [Upstream]
+
+    package init(
+        delay: Duration? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil, backoff: Backoff? = nil,
+        isUrgent: Bool = false, subject: String? = nil, after: [Upstream] = []
+    ) {
+        (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
+        (self.backoff, self.isUrgent, self.subject, self.after) = (backoff, isUrgent, subject, after)
+    }
+
+    /// Checks and encodes the parameters.
+    package func job<Parameters: JobParameters>(_ parameters: Parameters, key: String, producer: String?) throws -> Job
+    {
+        var job: Job
+        do {
+            try parameters.validate()
+            job = try Job(parameters, key: key, subject: subject)
+        } catch {
+            throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
+        }
+        (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
+        (job.isUrgent, job.producer) = (isUrgent, producer)
+        return job
+    }
+
+    /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
+    package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
+        do {
+            let document = JobDocument(
+                job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
+            _ = try JobDocument(Array(document.line.utf8))
+            return document
+        } catch {
+            throw FleetClientError.invalid("the job '\(job.key)' is not valid: \(error)")
+        }
+    }
+}

@@ -1,0 +1,186 @@
+import FleetModel
+import FleetWorker
+import FoundationEssentials
+
+/// # FleetConfiguration
+///
+/// Reads the settings of a process from a YAML file and from environment variables. Environment variables take precedence. Each
+/// part of the fleet declares its settings once, as a `SettingGroup`. Errors name the key, where it was set, and which values are
+/// valid.
+///
+/// ```
+///  gaia.yaml ──┐
+///              ├──▶ values by key ─▶ FleetConfiguration, APISettings, … ──▶ WorkerConfiguration ──▶ Worker
+///  GAIA_… ─────┘      unknown key, invalid value: ConfigurationError
+/// ```
+///
+/// ``FleetService/run(_:groups:_:)`` runs your own service with the same settings as `gaia`.
+package struct FleetConfiguration: SettingGroup {
+    package var amqpURL: String?
+    package var amqpPasswordFile: String?
+    package var managementURL: String?
+    package var databaseURL: String?
+    package var databasePasswordFile: String?
+    package var databasePoolSize = 4
+    /// If nil, host name and process id.
+    package var workerName: String?
+    /// If empty, all subsystems that the worker has handlers for.
+    package var workerSubsystems: [String] = []
+    package var adminListen: String?
+    package var adminToken: String?
+    package var adminTokenFile: String?
+    package var logLevel = LogLevel.info
+    package var logFormat = LogFormat.text
+    package var traceURL: String?
+    package var traceRatio = 1.0
+    package var traceToken: String?
+    package var traceTokenFile: String?
+
+    package enum LogLevel: String, CaseIterable, Sendable { case trace, debug, info, notice, warning, error, critical }
+    package enum LogFormat: String, CaseIterable, Sendable { case text, json }
+
+    package private(set) var shared = SharedSettings()
+
+    private var values = SettingValues(knowing: [])
+
+    /// Creates a configuration with the default of every setting.
+    package init() {}
+
+    /// Probable mistakes that have no effect, such as misspelt variables. Log them at the start.
+    package var warnings: [String] { values.warnings }
+
+    /// Reads settings from a file and from the environment.
+    ///
+    /// - Parameters:
+    ///   - file: the content of a YAML file, and its name for error messages.
+    ///   - environment: the environment variables. An unknown variable that begins with `GAIA_` is not an error, because other
+    ///     programs can set it, or it can belong to a newer release. It is reported in ``warnings``.
+    ///   - groups: more settings, which you can read with ``settings(_:)``.
+    package init(
+        file: (name: String, text: String)? = nil, environment: [String: String], groups: [any SettingGroup.Type] = []
+    ) throws(ConfigurationError) {
+        var values = SettingValues(knowing: Self.ownGroups + groups)
+        if let file { try values.read(yaml: file.text, name: file.name) }
+        try values.read(environment: environment)
+        try values.apply(to: &self)
+        try values.apply(to: &shared)
+        self.values = values
+    }
+
+    /// Reads settings from the environment of this process, and from the file that `GAIA_CONFIG` names, if it is set.
+    package static func load(
+        _ environment: [String: String] = ProcessInfo.processInfo.environment, groups: [any SettingGroup.Type] = []
+    ) throws(ConfigurationError) -> FleetConfiguration {
+        guard let path = environment[SettingValues.fileVariable], !path.isEmpty else {
+            return try FleetConfiguration(environment: environment, groups: groups)
+        }
+        guard let content = FileManager.default.contents(atPath: path) else {
+            throw ConfigurationError("cannot read the settings file \(path), which is set in GAIA_CONFIG")
+        }
+        return try FleetConfiguration(
+            file: (name: path, text: String(decoding: content, as: UTF8.self)), environment: environment, groups: groups
+        )
+    }
+
+    /// The settings of one group. The group must have been passed to the initialiser.
+    ///
+    /// - Throws: ``ConfigurationError`` for the first invalid value.
+    package func settings<Group: SettingGroup>(_: Group.Type) throws(ConfigurationError) -> Group {
+        var group = Group()
+        try values.apply(to: &group)
+        return group
+    }
+
+    /// The text of a setting, as it was written. Nil if it was not set.
+    package func text(of key: String) -> String? { values.text(of: key) }
+
+    /// The settings that every program has.
+    static let ownGroups: [any SettingGroup.Type] = [
+        FleetConfiguration.self, SharedSettings.self, WorkerSettings.self,
+    ]
+
+    /// All settings of a program, in the order of the settings file.
+    package static func descriptions(_ groups: [any SettingGroup.Type] = []) -> [SettingDescription] {
+        SettingValues.descriptions(ownGroups + groups)
+    }
+
+    package static let sections = [
+        "amqp": "RabbitMQ.",
+        "management": "RabbitMQ's management API, used by gaia doctor and gaia top.",
+        "database": "PostgreSQL.",
+        "admin": "HTTP endpoints for the health and metrics of a worker or dispatcher (docs/monitoring.md).",
+        "trace": "Sends traces to a collector, as OTLP over HTTP (docs/monitoring.md).",
+    ]
+
+    package static let settings: [Setting<FleetConfiguration>] = [
+        .text(
+            "amqp.url", \.amqpURL, example: "amqp://user@localhost:5672/",
+            "The broker's address. Separate several hosts with commas. Do not write the password here: use GAIA_AMQP_URL or "
+                + "amqp.password_file."),
+        .text(
+            "amqp.password_file", \.amqpPasswordFile, example: "/run/secrets/amqp-password",
+            "A file that contains only the password. It replaces the password in the URL."),
+        .text(
+            "management.url", \.managementURL, example: "http://localhost:15672",
+            "The address of the management API. The user needs the tag monitoring, or administrator if gaia doctor should also "
+                + "check users and permissions. Without a user and password in the URL, those of amqp.url are used."),
+        .text(
+            "database.url", \.databaseURL, example: "postgres://user@localhost:5432/gaia",
+            "The database's address. Do not write the password here: use GAIA_DATABASE_URL or database.password_file."),
+        .text(
+            "database.password_file", \.databasePasswordFile, example: "/run/secrets/database-password",
+            "A file that contains only the password. It replaces the password in the URL."),
+        .number(
+            "database.pool_size", \.databasePoolSize, 1...100,
+            "The size of a process's connection pool. A process also uses a few other connections (docs/database.md)."),
+        .text(
+            "worker.name", \.workerName, example: "worker-1",
+            "The worker's name in the database, in logs and in RabbitMQ. The default is host name and process id."),
+        .value(
+            "worker.subsystems", \.workerSubsystems, .list, example: "[api, file]",
+            "The subsystems whose jobs the worker runs. The default is all."
+        ) { text in
+            try SettingDescription.parts(of: text).map { name in
+                guard JobType.isSubsystem(name) else {
+                    throw InvalidSetting("'\(name)' cannot be the name of a subsystem")
+                }
+                return name
+            }
+        },
+        .text(
+            "admin.listen", \.adminListen, example: "9464",
+            "The address to listen on. A port alone accepts connections from this machine only. HOST:PORT requires a token."
+        ),
+        .text(
+            "admin.token", \.adminToken, example: "a-long-random-text",
+            "The bearer token for clients, at least 16 characters. It is safer in GAIA_ADMIN_TOKEN or admin.token_file."
+        ),
+        .text(
+            "admin.token_file", \.adminTokenFile, example: "/run/secrets/gaia-admin-token",
+            "A file that contains the token."),
+        .choice("log.level", \.logLevel, "The lowest level that is logged. Logs go to standard error."),
+        .choice("log.format", \.logFormat, "'text' for people, or 'json' for programs, with one object per line."),
+        .text("trace.url", \.traceURL, example: "http://127.0.0.1:4318/v1/traces", "The address of the collector."),
+        .ratio(
+            "trace.ratio", \.traceRatio,
+            "The share of new traces to record, from 0 to 1. For jobs with a traceparent, the producer decides."),
+        .text(
+            "trace.token", \.traceToken, example: "a-token",
+            "The bearer token for the collector. It is safer in GAIA_TRACE_TOKEN or trace.token_file."),
+        .text(
+            "trace.token_file", \.traceTokenFile, example: "/run/secrets/gaia-trace-token",
+            "A file that contains the token."),
+    ]
+}
+
+/// A setting is missing or invalid. The description names it, says where it was set, and how to fix it.
+package struct ConfigurationError: Error, Sendable, Equatable, CustomStringConvertible {
+    package let description: String
+    /// - Parameter description: can contain foreign text. Control characters are escaped.
+    package init(_ description: String) { self.description = PrintableText.escaped(description) }
+
+    /// - Parameter key: the setting. The message also names its environment variable.
+    package init(_ key: String, _ problem: String) {
+        self.init("\(key) (\(SettingDescription.variable(of: key))): \(problem)")
+    }
+}

@@ -1,0 +1,130 @@
+import AMQPClient
+import FleetModel
+import FleetObservability
+import FleetWorker
+import FoundationEssentials
+import Glibc
+import Logging
+import PostgresClient
+import ServiceLifecycle
+
+/// Runs your own service with the same settings as `gaia`.
+package enum FleetService {
+    /// Reads the settings and runs your services until the process gets SIGTERM or SIGINT. Then it shuts them down gracefully and
+    /// exits with status 0.
+    ///
+    /// If there is an error, it prints one line to standard error that says what to do, and exits with the same status as `gaia`:
+    /// 78 if a setting is invalid, 69 if the broker or the database is not available.
+    ///
+    /// - Parameters:
+    ///   - name: the name of the process in its log.
+    ///   - groups: your own settings. They can be in the same file.
+    ///   - services: creates the services to run. They are shut down in reverse order.
+    package static func run(
+        _ name: String, groups: [any SettingGroup.Type] = [],
+        _ services: @Sendable (FleetConfiguration, Logger) async throws -> [any Service]
+    ) async -> Never {
+        do {
+            let settings = try FleetConfiguration.load(groups: groups)
+            let logger = settings.logger(name)
+            settings.logWarnings(to: logger)
+            try await ServiceGroup(
+                services: try await services(settings, logger), gracefulShutdownSignals: [.sigterm, .sigint],
+                logger: logger
+            ).run()
+        } catch {
+            let failure = ProcessFailure(error)
+            StandardError.write("\(PrintableText("\(name): \(failure)"))\n")
+            exit(failure.status.rawValue)
+        }
+        exit(0)
+    }
+}
+
+extension FleetConfiguration {
+    /// A logger that writes to standard error, with the configured level and format.
+    ///
+    /// - Parameter label: the member `logger` of JSON log lines.
+    package func logger(_ label: String) -> Logger {
+        let format: FleetLogHandler.Format = logFormat == .json ? .json : .text
+        var logger = Logger(label: label) { FleetLogHandler($0, format) }
+        logger.logLevel = Logger.Level(rawValue: logLevel.rawValue) ?? .info
+        return logger
+    }
+
+    /// Logs the ``warnings``.
+    package func logWarnings(to logger: Logger) {
+        for warning in warnings { logger.warning("\(warning)") }
+    }
+}
+
+extension FleetConfiguration {
+    /// How to connect to the broker.
+    ///
+    /// - Parameter name: the connection's name in RabbitMQ's management UI.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    package func amqp(_ name: String) throws(ConfigurationError) -> AMQPConfiguration {
+        guard let amqpURL else {
+            throw ConfigurationError(
+                "no broker is configured: set amqp.url (GAIA_AMQP_URL), or use './gaia up' or './gaia demo', which start one"
+            )
+        }
+        let password = try amqpPasswordFile.map { file throws(ConfigurationError) in
+            try Self.secret("amqp.password_file", in: file)
+        }
+        do {
+            var configuration = try AMQPConfiguration(url: amqpURL)
+            configuration.connectionName = name
+            if let password { configuration.password = password }
+            return configuration
+        } catch {
+            throw ConfigurationError("amqp.url (GAIA_AMQP_URL): \(error)")
+        }
+    }
+
+    /// How to connect to the database.
+    ///
+    /// - Parameter name: the connections' `application_name` in `pg_stat_activity`.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    package func database(_ name: String) throws(ConfigurationError) -> PostgresConfiguration {
+        guard let databaseURL else {
+            throw ConfigurationError(
+                "no database is configured: set database.url (GAIA_DATABASE_URL), or use './gaia up' or './gaia demo', "
+                    + "which start one")
+        }
+        let password = try databasePasswordFile.map { file throws(ConfigurationError) in
+            try Self.secret("database.password_file", in: file)
+        }
+        do {
+            var configuration = try PostgresConfiguration(url: databaseURL, password: password)
+            configuration.applicationName = name
+            configuration.poolSize = databasePoolSize
+            return configuration
+        } catch {
+            throw ConfigurationError("database.url (GAIA_DATABASE_URL): \(error)")
+        }
+    }
+}
+
+extension WorkerConfiguration {
+    /// The configuration of a worker, from the settings.
+    ///
+    /// - Parameter name: the worker's name. If nil, `worker.name`; if that is not set, host name and process id.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    package init(_ settings: FleetConfiguration, name: String? = nil) throws(ConfigurationError) {
+        let process = ProcessInfo.processInfo
+        let name = name ?? settings.workerName ?? "\(process.hostName)-\(process.processIdentifier)"
+        self.init(
+            amqp: try settings.amqp(name), database: try settings.database(name), name: name, host: process.hostName)
+        self.settings = try settings.settings(WorkerSettings.self)
+        shared = settings.shared
+        if let text = process.environment["GAIA_FAULT_POINT"], !text.isEmpty {
+            guard let point = FaultPoint(parsing: text) else {
+                let steps = FaultPoint.Step.allCases.map(\.rawValue).joined(separator: ", ")
+                throw ConfigurationError(
+                    "GAIA_FAULT_POINT is '\(text)'; it must be STEP:KEY, where STEP is one of \(steps)")
+            }
+            fault = point
+        }
+    }
+}

@@ -1,0 +1,23 @@
+import FleetModel
+import FoundationEssentials
+
+extension FleetConfiguration {
+    /// Reads a secret from a file, such as a Docker or Kubernetes secret. Spaces and line breaks around it are removed.
+    ///
+    /// The secret is not stored in the configuration, so it cannot appear in output or logs that show the settings.
+    ///
+    /// - Parameter key: the setting that names the file, for errors.
+    /// - Throws: an error that names the setting and the file, if the file cannot be read, is empty, or is not UTF-8.
+    package static func secret(_ key: String, in path: String) throws(ConfigurationError) -> String {
+        let place = "\(key) (\(SettingDescription.variable(of: key))): \(path)"
+        guard let content = FileManager.default.contents(atPath: path) else {
+            throw ConfigurationError("\(place) cannot be read; check that it exists and that this user can read it")
+        }
+        guard let text = String(validating: content, as: UTF8.self) else {
+            throw ConfigurationError("\(place) is not UTF-8")
+        }
+        let secret = text.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed()
+        guard !secret.isEmpty else { throw ConfigurationError("\(place) is empty") }
+        return String(secret)
+    }
+}

@@ -1,0 +1,205 @@
+import AMQPClient
+import CoreMetrics
+import FleetBroker
+import FleetModel
+import FleetStore
+import Logging
+import PostgresClient
+import ServiceLifecycle
+
+/// A dispatcher: takes enqueue requests and competes for leadership until it is stopped.
+package final class Dispatcher: Service {
+    let configuration: DispatcherConfiguration
+    private let logger: Logger
+    let pool: PostgresPool
+    package let store: FleetStore
+    /// For enqueue requests and unroutable jobs. These can wait for an application's open transaction, and the duties must not.
+    private let requestPool: PostgresPool
+    let publisher: AMQPPublisher
+    private let consumer: AMQPConsumer
+    let publishing = LinkStatus(role: "publish", part: "dispatcher")
+    let consuming = LinkStatus(role: "consume", part: "dispatcher")
+    let consumerCheck: ConsumerCheck
+    let databaseRecord = DatabaseRecord()
+    let leadership: LeadershipRecord
+    let requests: RequestMetrics
+    private let notifications: PostgresListener
+    private let onReady: @Sendable () -> Void
+
+    /// The most enqueue requests that are served at once. Each can have thousands of jobs in memory.
+    static let requestPrefetch: UInt16 = 4
+
+    /// - Parameters:
+    ///   - metrics: counts its rounds and requests; nil for the factory of the process.
+    ///   - onReady: called once, when it is ready.
+    package init(
+        _ configuration: DispatcherConfiguration, logger: Logger, metrics: (any MetricsFactory)? = nil,
+        onReady: @escaping @Sendable () -> Void = {}
+    ) {
+        let metrics = metrics ?? MetricsSystem.factory
+        leadership = LeadershipRecord(metrics)
+        requests = RequestMetrics(metrics)
+        self.configuration = configuration
+        self.logger = logger
+        self.onReady = onReady
+        var amqp = configuration.amqp
+        amqp.retriesFirstLogin = true
+        amqp.connectionName = "\(configuration.name) publishing"
+        let topology = FleetBroker.topology(subsystems: configuration.subsystems)
+        var watched = amqp
+        if amqp.heartbeat == .zero || amqp.heartbeat > Leadership.heartbeat { watched.heartbeat = Leadership.heartbeat }
+        publisher = AMQPPublisher(
+            configuration: watched, topology: topology, logger: logger, onEvent: { [publishing] in publishing.note($0) }
+        )
+        amqp.connectionName = "\(configuration.name) consuming"
+        consumer = AMQPConsumer(
+            configuration: amqp,
+            subscriptions: [
+                AMQPSubscription(
+                    queue: FleetBroker.enqueueQueue, prefetch: Self.requestPrefetch, consumerTag: configuration.name)
+            ],
+            topology: topology, logger: logger, onEvent: { [consuming] in consuming.note($0) })
+        consumerCheck = ConsumerCheck(amqp)
+        let took = Timer(label: "gaia_database_seconds", dimensions: [("part", "dispatcher")], factory: metrics)
+        var pooled = FleetStore.keyed(configuration.database)
+        pooled.retriesFirstLogin = true
+        pool = PostgresPool(
+            configuration: pooled, logger: logger,
+            onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
+        store = FleetStore(pool: pool)
+        var requesting = pooled
+        requesting.poolSize = max(1, requesting.poolSize / 2)
+        requestPool = PostgresPool(
+            configuration: requesting, logger: logger,
+            onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
+        var listening = configuration.database
+        listening.applicationName = "gaia scheduled jobs"
+        notifications = PostgresListener(
+            configuration: listening, channels: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel],
+            logger: logger)
+    }
+
+    package func run() async throws {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { try await self.pool.run() }
+            do {
+                try await store.awaitReady(
+                    configuration.database, limit: configuration.startWait, logger: logger)
+                try await store.remember(subsystems: configuration.subsystems)
+                try await FleetBroker.awaitReady(
+                    configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),
+                    limit: configuration.startWait, logger: logger)
+                try await declareRemembered()
+                try await serve()
+            } catch {
+                await pool.close()
+                group.cancelAll()
+                throw error
+            }
+            await pool.close()
+            try await group.waitForAll()
+        }
+    }
+
+    /// Declares the queues of subsystems that other services run, since their jobs may arrive before their workers start. If this
+    /// dispatcher cannot declare one, the others still work.
+    private func declareRemembered() async throws {
+        let subsystems = try await store.knownTypes().subsystems.subtracting(configuration.subsystems).sorted()
+        if subsystems.isEmpty { return }
+        do {
+            try await FleetBroker.provide(
+                FleetBroker.topology(subsystems: subsystems), configuration.amqp, logger: logger)
+        } catch {
+            logger.warning(
+                "the queues of \(subsystems.joined(separator: ", ")) could not be declared; run gaia topology apply: \(error)"
+            )
+        }
+    }
+
+    private enum Part { case stopped, other }
+
+    private func serve() async throws {
+        let requestStore = FleetStore(pool: requestPool)
+        let requests = EnqueueService(
+            store: requestStore, publisher: publisher, consumer: consumer, name: configuration.name,
+            payloadBytesMax: configuration.payloadBytesMax, metrics: self.requests, logger: logger)
+        let unroutable = UnroutableService(
+            store: requestStore, publisher: publisher, configuration: configuration, logger: logger)
+        let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
+        let resultsDue = AsyncSignal()
+        let record = self.leadership
+        let leadership = Leadership(
+            store: store, database: configuration.database, name: configuration.name, logger: logger,
+            duties: [
+                StageDuty(
+                    store: store, publisher: publisher, poll: configuration.poll,
+                    payloadBytesMax: configuration.payloadBytesMax, wakeUp: jobsDue, record: record, logger: logger),
+                CronDuty(
+                    store: store, poll: configuration.poll, wakeUp: AsyncSignal(), jobsDue: jobsDue, record: record,
+                    logger: logger
+                ),
+                ReleaseDuty(
+                    store: store, poll: configuration.poll, jobsDue: jobsDue, record: record, logger: logger),
+                RetainDuty(store: store, retention: configuration.retention, record: record, logger: logger),
+                CompareDuty(
+                    QueueComparison(store: store, publisher: publisher, amqp: configuration.amqp), link: publishing,
+                    record: record,
+                    logger: logger),
+                RescueDuty(
+                    store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
+                    record: record,
+                    logger: logger),
+                PullDuty(store: store, publisher: publisher, record: record, logger: logger),
+                ReplayDuty(store: store),
+                WorkflowDuty(store: store, poll: configuration.poll),
+                OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
+                ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
+                CancelDuty(store: store),
+                UsabilityDuty(store: store),
+                MemoryDuty(store: store),
+                RegistryDuty(store: store, doubtfulTime: configuration.doubtfulTime, logger: logger),
+                MeasureDuty(store: store, record: record),
+            ], record: record, hasBroker: { [publisher] in publisher.isConnected })
+        try await withThrowingTaskGroup(of: Part.self) { group in
+            func add(_ body: @escaping @Sendable () async throws -> Void) {
+                group.addTask {
+                    try await body()
+                    return .other
+                }
+            }
+            add { try await self.requestPool.run() }
+            add { try await self.publisher.run() }
+            add { try await self.consumer.run() }
+            add { await leadership.run() }
+            add { await requests.run() }
+            add { await requests.followTypes() }
+            add { await unroutable.run() }
+            add { try await self.notifications.run() }
+            add {
+                for await notification in self.notifications.notifications {
+                    switch notification {
+                    case .message(FleetStore.outboxChannel, _): eventsDue.notify()
+                    case .message: for signal in [jobsDue, resultsDue] { signal.notify() }
+                    case .reconnected, .lagged: for signal in [jobsDue, eventsDue, resultsDue] { signal.notify() }
+                    }
+                }
+            }
+            group.addTask {
+                // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
+                try? await gracefulShutdown()
+                await self.consumer.stopConsuming()
+                await requests.finished()
+                await self.consumer.close()
+                await self.publisher.close()
+                await self.notifications.close()
+                await self.requestPool.close()
+                return .stopped
+            }
+            logger.info("dispatcher \(configuration.name) serves")
+            onReady()
+            while let part = try await group.next() {
+                if part == .stopped { group.cancelAll() }
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+import AMQPClient
+import FleetModel
+import FleetStore
+import PostgresClient
+
+/// How a dispatcher connects to its servers, and how often it looks for work.
+@dynamicMemberLookup
+package struct DispatcherConfiguration: Sendable {
+    package var amqp: AMQPConfiguration
+    package var database: PostgresConfiguration
+    /// Shown in tables and logs.
+    package var name: String
+    /// The dispatcher declares the queues of these subsystems when it starts, and of all that are in the ledger.
+    package var subsystems: [String]
+    /// Can be used as properties of this type: `configuration.poll`.
+    package var settings = DispatcherSettings()
+    package var shared = SharedSettings()
+
+    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, subsystems: [String]) {
+        self.amqp = amqp
+        self.database = database
+        self.name = name
+        self.subsystems = subsystems
+    }
+
+    package subscript<Value>(dynamicMember path: WritableKeyPath<DispatcherSettings, Value>) -> Value {
+        get { settings[keyPath: path] }
+        set { settings[keyPath: path] = newValue }
+    }
+
+    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
+        get { shared[keyPath: path] }
+        set { shared[keyPath: path] = newValue }
+    }
+}
+
+/// The settings `dispatcher.…` and `retention.…`.
+package struct DispatcherSettings: SettingGroup {
+    package var poll: Duration = .milliseconds(200)
+    /// It must be longer than a healthy worker takes to connect again. Otherwise a short interruption of the database would fence
+    /// the whole fleet.
+    package var grace: Duration = .seconds(1)
+    package var doubtfulTime: Duration = .seconds(300)
+    package var retention = Retention()
+
+    package init() {}
+
+    package static let sections = [
+        "retention": "How long finished jobs are kept. Until then a repeat with the same key gets the stored result."
+    ]
+
+    package static let settings: [Setting<DispatcherSettings>] = [
+        .duration(
+            "dispatcher.poll_ms", \.poll, 10...60_000, "How often the leader looks for due jobs and dead workers."),
+        .duration(
+            "dispatcher.grace_ms", \.grace, 0...60_000,
+            "How long a worker may be without its advisory lock before its jobs go to others."),
+        .duration(
+            "dispatcher.doubtful_ms", \.doubtfulTime, 0...86_400_000,
+            "How long the service registry keeps a doubtful instance."),
+        .number("retention.succeeded_hours", \.retention.succeededHours, 1...876_000, "Succeeded or cancelled jobs."),
+        .number("retention.discarded_hours", \.retention.discardedHours, 1...876_000, "Failed jobs."),
+    ]
+}

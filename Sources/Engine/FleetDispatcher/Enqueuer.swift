@@ -1,0 +1,432 @@
+import AMQPClient
+import FleetBroker
+import FleetModel
+import FleetObservability
+import FleetStore
+import PostgresClient
+import Tracing
+
+/// The result for one job of an enqueue request.
+package struct EnqueueResult: Sendable, Equatable {
+    package enum Status: String, Sendable, CaseIterable {
+        /// The job can run now. The broker has confirmed it, or the ledger has it because other jobs of the request wait for it.
+        case queued
+        /// The delayed or waiting job, or the schedule, is in the ledger.
+        case scheduled
+        /// The same job was enqueued before, or the same schedule exists.
+        case duplicate
+        /// The key belongs to another job.
+        case conflict
+        /// The job cannot run, for example because the fleet does not know its type.
+        case invalid
+        /// The job was not enqueued. Send the request again later.
+        case failed
+        /// The connection was lost before the broker confirmed, so the job may be enqueued or not. Send the request again; the
+        /// key makes that harmless.
+        case unknown
+    }
+
+    package let key: String
+    package let type: String
+    package fileprivate(set) var status: Status
+    /// The reason, if the status alone does not say it.
+    package fileprivate(set) var message: String?
+    /// The next tick of a schedule, as ISO 8601 in UTC.
+    package fileprivate(set) var nextAt: String?
+
+    /// Whether the job is stored in the broker or the ledger.
+    package var isSafe: Bool {
+        switch status {
+        case .queued, .scheduled, .duplicate: true
+        case .conflict, .invalid, .failed, .unknown: false
+        }
+    }
+
+    /// JSON text of one object.
+    package var document: String {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("key", key)
+        json.member("type", type)
+        json.member("status", status.rawValue)
+        if let message { json.member("message", message) }
+        if let nextAt { json.member("next_at", nextAt) }
+        json.endObject()
+        return json.text
+    }
+}
+
+/// Enqueues the jobs of a request, which came over AMQP or HTTP. Immediate jobs are published to the broker. Delayed jobs and
+/// schedules are written to the ledger. Jobs that no worker could run are refused. It returns after broker or ledger have
+/// confirmed.
+///
+/// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
+/// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
+package struct Enqueuer: Sendable {
+    /// What to do with an immediate job that the ledger already has.
+    package enum Repeats: Sendable {
+        /// Publish it like any other, without reading the ledger. A worker finds out that it is a repeat, and sends the stored
+        /// result to its `reply_to`.
+        case published
+        /// Answer from the ledger. Publish the repeat only if it has a `reply_to` that must get the result.
+        ///
+        /// - Parameter newTo: the `reply_to` for new immediate jobs that have none.
+        case answered(newTo: String? = nil)
+    }
+
+    private let store: FleetStore
+    private let publisher: AMQPPublisher
+    private let payloadBytesMax: Int
+    private let patience: Duration
+    private let known: KnownTypesCache
+
+    /// The most schedules in one request. Each needs its own statements.
+    package static let schedulesMax = 100
+
+    /// - Parameter patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
+    ///   time limit for the broker.
+    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, patience: Duration) {
+        self.store = store
+        self.publisher = publisher
+        self.payloadBytesMax = payloadBytesMax
+        self.patience = patience
+        known = KnownTypesCache(store: store)
+    }
+
+    /// Reads the known job types, so that requests can be served while the database is unreachable.
+    func readTypes() async throws { try await known.refresh() }
+
+    private typealias Entry = (line: Int, document: JobDocument)
+
+    /// - Parameters:
+    ///   - producer: the sender, which is stored with the jobs.
+    ///   - traceparent: the trace context of the request, for the jobs that have none.
+    /// - Returns: a result for each job, in the same order.
+    package func enqueue(
+        _ jobs: [Result<JobDocument, InvalidJobDocument>], producer: String?, traceparent: String? = nil,
+        repeats: Repeats
+    ) async -> [EnqueueResult] {
+        var lines: [EnqueueResult] = []
+        var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
+        // Invalid jobs are reported below.
+        var dependencies = RequestDependencies(jobs.map { try? $0.get() })
+        let end = ContinuousClock.now + patience
+        let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
+        for (index, element) in jobs.enumerated() {
+            switch element {
+            case .failure(let error):
+                lines.append(EnqueueResult(key: "", type: "", status: .invalid, message: error.description))
+            case .success(let document):
+                var line = EnqueueResult(key: document.job.key, type: document.job.type.name, status: .queued)
+                let entry = (
+                    index,
+                    document.with {
+                        $0.producer = producer
+                        $0.traceparent = $0.traceparent ?? traceparent
+                    }
+                )
+                if document.job.payload.count > payloadBytesMax {
+                    line.status = .invalid
+                    line.message =
+                        "the payload has \(document.job.payload.count) bytes, but at most \(payloadBytesMax) are allowed"
+                } else if let refusal = refusals[document.job.type] {
+                    line.status = refusal.status
+                    line.message = refusal.message
+                } else if !unknownUpstream.isEmpty,
+                    let upstream = document.after.first(where: { unknownUpstream.contains($0.subsystem) })
+                {
+                    line.status = .invalid
+                    line.message =
+                        "'after' names \(upstream.job), but there is no subsystem '\(upstream.subsystem)'; "
+                        + "write SUBSYSTEM/KEY, also if the key contains a slash"
+                } else if document.cron != nil, schedules.count == Self.schedulesMax {
+                    line.status = .invalid
+                    line.message =
+                        "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
+                } else if document.cron != nil {
+                    schedules.append(entry)
+                } else if document.isImmediate, !dependencies.isUpstream(index) {
+                    now.append(entry)
+                } else {
+                    later.append(entry)
+                }
+                lines.append(line)
+            }
+        }
+        for (index, schedule) in schedules.enumerated() {
+            if let error = await put(schedule, until: end, &lines), ContinuousClock.now >= end {
+                // The database is unreachable. Do not wait again for each of the others.
+                fail(schedules[(index + 1)...], error, &lines)
+                break
+            }
+        }
+        for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
+        await self.schedule(later, &dependencies, until: end, &lines)
+        switch repeats {
+        case .published: break
+        case .answered(let newTo): now = await look(now, newTo: newTo, until: end, &lines)
+        }
+        await publish(now, &lines)
+        return lines
+    }
+
+    // MARK: Types
+
+    /// If a request has more unknown types than this, the answer does not suggest similar names: that would take too long.
+    private static let suggestionsMax = 20
+
+    /// The types whose jobs are refused, and why; and the subsystems of upstream jobs that do not exist.
+    private func refusals(
+        _ jobs: [Result<JobDocument, InvalidJobDocument>], _ repeats: Repeats, until end: ContinuousClock.Instant
+    ) async -> ([JobType: (status: EnqueueResult.Status, message: String)], Set<String>) {
+        var refusals: [JobType: (status: EnqueueResult.Status, message: String)] = [:]
+        var wanted: Set<JobType> = []
+        var (upstream, unknownUpstream): (Set<String>, Set<String>) = ([], [])
+        for case .success(let document) in jobs {
+            wanted.insert(document.job.type)
+            upstream.formUnion(document.after.lazy.map(\.subsystem))
+        }
+        let toleratesAge = if case .published = repeats { true } else { false }
+        do {
+            let types = try await patiently(until: end) {
+                try await known.types(for: wanted, subsystems: upstream, toleratesAge: toleratesAge)
+            }
+            unknownUpstream = upstream.subtracting(types.subsystems)
+            let unknown = wanted.filter { !types.accepts($0) }
+            let suggests = unknown.count <= Self.suggestionsMax
+            for type in unknown {
+                guard let refusal = types.refusal(of: type, suggests: suggests) else { continue }
+                refusals[type] = (.invalid, refusal.description)
+            }
+        } catch {
+            // Without the database, only jobs of types that were known before can be published.
+            let last = toleratesAge ? known.last : KnownTypes()
+            for type in wanted where !last.accepts(type) { refusals[type] = (.failed, "\(error)") }
+        }
+        return (refusals, unknownUpstream)
+    }
+
+    // MARK: Into the ledger
+
+    /// - Returns: the error, if it is temporary and the schedule was not stored.
+    private func put(
+        _ entry: Entry, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
+    ) async -> (any Error)? {
+        guard let schedule = CronSchedule(entry.document) else { return nil }
+        do {
+            let answer = try await patiently(until: end) { try await self.store.put(schedule) }
+            lines[entry.line].status = answer.isChanged ? .scheduled : .duplicate
+            lines[entry.line].message = answer.remark
+            lines[entry.line].nextAt = answer.nextAt
+            return nil
+        } catch let error as UnknownZone {
+            lines[entry.line].status = .invalid
+            lines[entry.line].message = error.description
+            return nil
+        } catch {
+            fail([entry], error, &lines)
+            return error
+        }
+    }
+
+    /// Jobs whose upstream job turns out to be a duplicate need another round.
+    private func schedule(
+        _ later: [Entry], _ dependencies: inout RequestDependencies, until end: ContinuousClock.Instant,
+        _ lines: inout [EnqueueResult]
+    ) async {
+        if later.isEmpty { return }
+        refuseDependents(of: Array(lines.indices), &dependencies, &lines)
+        for job in contested(later.filter { lines[$0.line].isSafe }) {
+            refuse(dependencies.refuseDependents(of: job), as: .invalid, &lines)
+        }
+        var open = later.filter { lines[$0.line].isSafe }
+        while !open.isEmpty {
+            let requests = open.map {
+                ScheduleRequest(
+                    job: $0.document.job, payload: $0.document.payload, delay: $0.document.delay ?? .zero,
+                    after: $0.document.after)
+            }
+            let answers: [ScheduleAnswer]
+            do { answers = try await patiently(until: end) { try await self.store.schedule(requests) } } catch {
+                return fail(open, error, &lines)
+            }
+            var (repeats, again): ([Entry], [Entry]) = ([], [])
+            for (entry, answer) in zip(open, answers) {
+                note(answer, entry, &lines)
+                switch answer {
+                case .upstreamNotAdded: again.append(entry)
+                case .scheduled where entry.document.isImmediate: lines[entry.line].status = .queued
+                // A worker answers the repeat with the result.
+                case .duplicate where entry.document.isImmediate && entry.document.job.replyTo != nil:
+                    repeats.append(entry)
+                default: break
+                }
+            }
+            if !repeats.isEmpty { await publish(repeats, &lines) }
+            refuseDependents(of: open.map(\.line), &dependencies, &lines)
+            open = again.filter { lines[$0.line].isSafe }
+        }
+    }
+
+    /// The keys that different jobs of the request have. The ledger will refuse at least one of these jobs.
+    private func contested(_ entries: [Entry]) -> [JobIdentity] {
+        var first: [JobIdentity: JobDocument] = [:]
+        return entries.map(\.document).filter { document in
+            guard let earlier = first[document.job.identity] else {
+                first[document.job.identity] = document
+                return false
+            }
+            return earlier.job.type != document.job.type || !RawJSON.areSame(earlier.payload, document.payload)
+                || !Set(earlier.after).isSuperset(of: document.after)
+        }.map(\.job.identity)
+    }
+
+    /// Refuses the jobs that wait for those of these lines that are refused: for good, if their upstream job is.
+    private func refuseDependents(
+        of candidates: [Int], _ dependencies: inout RequestDependencies, _ lines: inout [EnqueueResult]
+    ) {
+        for line in candidates where [.conflict, .invalid].contains(lines[line].status) {
+            refuse(dependencies.refuseDependents(of: line), as: .invalid, &lines)
+        }
+        for line in candidates where !lines[line].isSafe {
+            refuse(dependencies.refuseDependents(of: line), as: .failed, &lines)
+        }
+    }
+
+    /// A job that has a reason of its own keeps it.
+    private func refuse(
+        _ refusals: [RequestDependencies.Refusal], as status: EnqueueResult.Status, _ lines: inout [EnqueueResult]
+    ) {
+        for refusal in refusals where lines[refusal.line].isSafe {
+            lines[refusal.line].status = status
+            lines[refusal.line].message = refusal.message
+        }
+    }
+
+    private func note(_ answer: ScheduleAnswer, _ entry: Entry, _ lines: inout [EnqueueResult]) {
+        switch answer {
+        case .scheduled: lines[entry.line].status = .scheduled
+        case .duplicate(let state):
+            lines[entry.line].status = .duplicate
+            lines[entry.line].message = "the job is \(state.rawValue)"
+        case .conflict:
+            lines[entry.line].status = .conflict
+            lines[entry.line].message =
+                "the key already belongs to a job with another type or payload"
+                + (entry.document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
+        case .upstreamNotAdded: break
+        case .cycle:
+            lines[entry.line].status = .invalid
+            lines[entry.line].message = "the job would wait for itself; remove the cycle from 'after'"
+        }
+    }
+
+    // MARK: To the broker
+
+    /// Answers the jobs that the ledger already has, and repeats within the request.
+    ///
+    /// - Returns: the jobs to publish.
+    private func look(
+        _ now: [Entry], newTo: String?, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
+    ) async -> [Entry] {
+        if now.isEmpty { return [] }
+        let standing: [ScheduleAnswer?]
+        do {
+            standing = try await patiently(until: end) { try await self.store.compareWithLedger(now.map(\.document)) }
+        } catch {
+            fail(now, error, &lines)
+            return []
+        }
+        var open: [Entry] = []
+        var first: [JobIdentity: JobDocument] = [:]
+        for (entry, answer) in zip(now, standing) {
+            let document = entry.document
+            if let answer {
+                note(answer, entry, &lines)
+                if answer != .conflict, document.job.replyTo != nil { open.append(entry) }
+            } else if let earlier = first[document.job.identity] {
+                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
+                lines[entry.line].status = isSame ? .duplicate : .conflict
+                lines[entry.line].message =
+                    isSame ? "the request has this job twice" : "another job in this request has the same key"
+                if isSame, document.job.replyTo != nil { open.append(entry) }
+            } else {
+                first[document.job.identity] = document
+                open.append((entry.line, document.with { $0.replyTo = $0.replyTo ?? newTo }))
+            }
+        }
+        return open
+    }
+
+    private func publish(_ now: [Entry], _ lines: inout [EnqueueResult]) async {
+        let time = WallClock.milliseconds
+        var spans: [any Span] = []
+        let jobs = now.map { entry -> Job in
+            var job = entry.document.job
+            if let span = JobSpan.start(for: &job) { spans.append(span) }
+            return job
+        }
+        let outcomes = await publisher.publish(jobs.map { $0.message(publishedAt: time) })
+        for (span, outcome) in zip(spans, outcomes) { JobSpan.end(span, EnqueueOutcome(outcome)) }
+        for (entry, outcome) in zip(now, outcomes) {
+            switch EnqueueOutcome(outcome) {
+            case .queued: break
+            case .failed(let reason):
+                lines[entry.line].status = .failed
+                lines[entry.line].message = reason
+            case .unknown(let reason):
+                lines[entry.line].status = .unknown
+                lines[entry.line].message = "the job may be enqueued or not; send the request again: \(reason)"
+            }
+        }
+    }
+
+    // MARK: The database
+
+    /// Retries until the time is over. If it is unknown whether a statement was committed, it is executed again, and then finds
+    /// what the first one wrote.
+    private func patiently<Value>(
+        until end: ContinuousClock.Instant, _ body: () async throws -> Value
+    ) async throws -> Value {
+        try await RetryLoop(limit: end - .now)(
+            isHopeless: { !(($0 as? PostgresError)?.isTransient ?? false) }, body)
+    }
+
+    private func fail(_ entries: some Sequence<Entry>, _ error: any Error, _ lines: inout [EnqueueResult]) {
+        let isUnknown = (error as? PostgresError)?.kind == .outcomeUnknown
+        for entry in entries {
+            lines[entry.line].status = isUnknown ? .unknown : .failed
+            lines[entry.line].message = "\(error)"
+        }
+    }
+}
+
+/// The span of publishing a job, which is the parent of its attempts.
+enum JobSpan {
+    /// - Returns: nil if tracing is off.
+    static func start(for job: inout Job) -> (any Span)? {
+        let tracer = InstrumentationSystem.tracer
+        if tracer is NoOpTracer { return nil }
+        let span = tracer.startSpan(
+            "send \(FleetBroker.jobsExchange)", context: tracer.context(from: job.traceparent), ofKind: .producer)
+        let described = job
+        span.setMessaging(
+            "send", "\(FleetBroker.jobsExchange):\(described.type.name)",
+            [
+                "messaging.rabbitmq.destination.routing_key": .string(described.type.name),
+                "messaging.message.id": .string(described.key),
+                "messaging.message.conversation_id": described.correlationID.map { .string($0) },
+                "gaia.job.type": .string(described.type.name), "gaia.job.key": .string(described.key),
+            ])
+        job.traceparent = tracer.traceparent(of: span.context)
+        return span
+    }
+
+    static func end(_ span: any Span, _ outcome: EnqueueOutcome) {
+        switch outcome {
+        case .queued: span.end()
+        case .failed: span.fail("not-enqueued")
+        case .unknown: span.fail("unknown")
+        }
+    }
+}

@@ -1,0 +1,47 @@
+import Glibc
+
+/// A string that is compared byte by byte, as PostgreSQL, RabbitMQ and Linux do.
+///
+/// Two Swift strings are equal if they are canonically equivalent in Unicode, for example é as one code point and as two. For the
+/// other systems these are different keys. So use `ExactText` to compare, hash or sort anything that identifies a job, lock,
+/// limit, file or queue.
+package struct ExactText: Sendable, Hashable, Comparable, CustomStringConvertible {
+    package let text: String
+
+    package init(_ text: String) { self.text = text }
+
+    package var description: String { text }
+
+    package static func == (left: ExactText, right: ExactText) -> Bool {
+        let (left, right) = (left.text.utf8Span.span, right.text.utf8Span.span)
+        guard left.count == right.count else { return false }
+        return left.withUnsafeBytes { left in
+            right.withUnsafeBytes { right in
+                guard let first = left.baseAddress, let second = right.baseAddress else { return true }
+                // Each job is looked up about six times. A loop over the bytes would take three times as long.
+                return memcmp(first, second, left.count) == 0
+            }
+        }
+    }
+
+    package func hash(into hasher: inout Hasher) {
+        text.utf8Span.span.withUnsafeBytes { hasher.combine(bytes: $0) }
+    }
+
+    package static func < (left: ExactText, right: ExactText) -> Bool {
+        left.text.utf8.lexicographicallyPrecedes(right.text.utf8)
+    }
+}
+
+extension Dictionary where Key == ExactText {
+    /// The value for a name, which is compared byte by byte.
+    package subscript(_ name: String) -> Value? {
+        get { self[ExactText(name)] }
+        _modify { yield &self[ExactText(name)] }
+    }
+
+    package subscript(_ name: String, default value: @autoclosure () -> Value) -> Value {
+        get { self[ExactText(name), default: value()] }
+        _modify { yield &self[ExactText(name), default: value()] }
+    }
+}

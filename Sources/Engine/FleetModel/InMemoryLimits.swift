@@ -1,0 +1,103 @@
+import Synchronization
+
+/// Limits for tests of handlers. They work without a fleet. Names that are not configured are not limited.
+package final class InMemoryLimits: JobLimits {
+    /// A rate in units per second, and the burst that is allowed.
+    package struct Rate: Sendable {
+        package var perSecond: Double
+        package var burst: Double
+
+        package init(perSecond: Double, burst: Double) {
+            self.perSecond = perSecond
+            self.burst = burst
+        }
+    }
+
+    private struct State {
+        var buckets: [String: TokenBucket] = [:]
+        var free: [String: Int]
+        var closed: [String: ContinuousClock.Instant] = [:]
+        var spent: [String: Int] = [:]
+        var number: Int64 = 0
+    }
+
+    private let state: Mutex<State>
+    /// How often a waiting task checks for a free permit.
+    private static let pollInterval: Duration = .milliseconds(5)
+
+    /// - Parameters:
+    ///   - rates: rate limits by name.
+    ///   - concurrency: concurrency limits by name.
+    package init(rates: [String: Rate] = [:], concurrency: [String: Int] = [:]) {
+        let now = ContinuousClock.now
+        state = Mutex(
+            State(
+                buckets: rates.mapValues { TokenBucket(rate: $0.perSecond, burst: $0.burst, now: now) },
+                free: concurrency))
+    }
+
+    /// How many units were used of each name, limited or not.
+    package var spent: [String: Int] { state.withLock { $0.spent } }
+
+    /// The closed names, and how long each stays closed.
+    package var closed: [String: Duration] {
+        state.withLock { state in
+            let now = ContinuousClock.now
+            return state.closed.filter { $0.value > now }.mapValues { $0 - now }
+        }
+    }
+
+    package func spend(_ units: Int, of name: String, within limit: Duration) async throws {
+        try await wait(for: name, within: limit) { state, now in
+            if let pause = state.buckets[name]?.take(Double(units), now: now) { return pause }
+            state.spent[name, default: 0] += units
+            return nil
+        }
+    }
+
+    package func enter(_ name: String, within limit: Duration) async throws -> LimitPermit {
+        let number = Mutex<Int64>(0)
+        try await wait(for: name, within: limit) { state, _ in
+            if let free = state.free[name] {
+                if free == 0 { return Self.pollInterval }
+                state.free[name] = free - 1
+            }
+            state.number += 1
+            number.withLock { $0 = state.number }
+            return nil
+        }
+        return LimitPermit(name: name, number: number.withLock { $0 })
+    }
+
+    package func leave(_ permit: LimitPermit) {
+        state.withLock { state in
+            if let free = state.free[permit.name] { state.free[permit.name] = free + 1 }
+        }
+    }
+
+    package func close(_ name: String, for pause: Duration) {
+        let until = ContinuousClock.now + min(pause, LimitBound.closeMax)
+        state.withLock { $0.closed[name] = max($0.closed[name] ?? until, until) }
+    }
+
+    /// - Parameter attempt: takes what is needed and returns nil, or returns how long to wait before the next try.
+    private func wait(
+        for name: String, within limit: Duration,
+        _ attempt: (inout sending State, ContinuousClock.Instant) -> Duration?
+    ) async throws {
+        let end = ContinuousClock.now + limit
+        while true {
+            try Task.checkCancellation()
+            let now = ContinuousClock.now
+            let pause = try state.withLock { state -> Duration? in
+                if let until = state.closed[name], until > now {
+                    throw LimitError.closed(name: name, reopens: until - now)
+                }
+                return attempt(&state, now)
+            }
+            guard let pause else { return }
+            guard now + pause <= end else { throw LimitError.busy(name: name, retryAfter: pause) }
+            try await Task.sleep(for: pause)
+        }
+    }
+}

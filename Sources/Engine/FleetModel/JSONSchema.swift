@@ -1,0 +1,104 @@
+/// A JSON Schema (2020-12) for the parameters or the output of a job. `gaia types --json` prints it, so that producers in other
+/// languages can check their payloads.
+///
+/// It supports only the keywords that job types need.
+package indirect enum JSONSchema: Sendable, Equatable {
+    case string(description: String? = nil, format: String? = nil, values: [String] = [], lengthMax: Int? = nil)
+    case integer(description: String? = nil, min: Int? = nil, max: Int? = nil)
+    case number(description: String? = nil, min: Double? = nil, max: Double? = nil)
+    case boolean(description: String? = nil)
+    /// Any JSON value.
+    case any(description: String? = nil)
+    case array(of: JSONSchema, description: String? = nil)
+    /// An object with any member names, whose values all have the same schema.
+    case map(of: JSONSchema, description: String? = nil)
+    /// Use ``object(_:required:additional:description:)`` to create it.
+    case members([String: JSONSchema], required: [String], additional: Bool, description: String?)
+
+    /// An object with known members.
+    ///
+    /// - Parameters:
+    ///   - required: the names of members that must be present.
+    ///   - additional: whether other members are allowed.
+    package static func object(
+        _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
+    ) -> JSONSchema {
+        .members(members, required: required, additional: additional, description: description)
+    }
+
+    /// A `Date`: a string with an RFC 3339 time.
+    package static func time(description: String? = nil) -> JSONSchema {
+        .string(description: description, format: "date-time")
+    }
+
+    /// The schema as a complete JSON document.
+    ///
+    /// - Parameter output: the schema of the job's output. It is written as `$defs.output`, unless it allows any value.
+    package func document(title: String, summary: String, output: JSONSchema = .any()) -> String {
+        root(title: title, summary: summary, output: output).text([.prettyPrinted])
+    }
+
+    /// The schemas of a worker's job types, as a file for `gaia types check`. It has the format of `gaia types --json`.
+    package static func catalog(of definitions: [JobDefinition]) -> String {
+        var types: [String: JSONValue] = [:]
+        for job in definitions {
+            types[job.type.name] = job.schema.root(title: job.type.name, summary: job.summary, output: job.outputSchema)
+        }
+        return JSONValue.object(types).text([.prettyPrinted])
+    }
+
+    /// The same file for a producer, which has the parameters but no handlers.
+    package static func catalog(sending parameters: [any JobParameters.Type]) -> String {
+        var types: [String: JSONValue] = [:]
+        for job in parameters {
+            types[job.type.name] = job.schema.root(title: job.type.name, summary: "", output: job.outputSchema)
+        }
+        return JSONValue.object(types).text([.prettyPrinted])
+    }
+
+    private func root(title: String, summary: String, output: JSONSchema) -> JSONValue {
+        var tree = tree
+        if output != .any() { tree["$defs"] = .object(["output": .object(output.tree)]) }
+        tree["$schema"] = .string("https://json-schema.org/draft/2020-12/schema")
+        tree["title"] = .string(title)
+        if !summary.isEmpty { tree["description"] = .string(summary) }
+        return .object(tree)
+    }
+
+    private var tree: [String: JSONValue] {
+        var tree: [String: JSONValue] = [:]
+        func describe(_ type: String, _ description: String?) {
+            tree["type"] = .string(type)
+            if let description { tree["description"] = .string(description) }
+        }
+        switch self {
+        case .string(let description, let format, let values, let lengthMax):
+            describe("string", description)
+            if let format { tree["format"] = .string(format) }
+            if !values.isEmpty { tree["enum"] = .array(values.map { .string($0) }) }
+            if let lengthMax { tree["maxLength"] = .number(Double(lengthMax)) }
+        case .integer(let description, let min, let max):
+            describe("integer", description)
+            if let min { tree["minimum"] = .number(Double(min)) }
+            if let max { tree["maximum"] = .number(Double(max)) }
+        case .number(let description, let min, let max):
+            describe("number", description)
+            if let min { tree["minimum"] = .number(min) }
+            if let max { tree["maximum"] = .number(max) }
+        case .boolean(let description): describe("boolean", description)
+        case .any(let description): if let description { tree["description"] = .string(description) }
+        case .array(let element, let description):
+            describe("array", description)
+            tree["items"] = .object(element.tree)
+        case .map(let element, let description):
+            describe("object", description)
+            tree["additionalProperties"] = .object(element.tree)
+        case .members(let members, let required, let additional, let description):
+            describe("object", description)
+            tree["properties"] = .object(members.mapValues { .object($0.tree) })
+            if !required.isEmpty { tree["required"] = .array(required.sorted().map { .string($0) }) }
+            tree["additionalProperties"] = .bool(additional)
+        }
+        return tree
+    }
+}

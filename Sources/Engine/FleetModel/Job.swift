@@ -1,0 +1,133 @@
+/// A job to publish: its type, idempotency key, payload and options.
+package struct Job: Sendable, Equatable {
+    package var type: JobType
+    /// The idempotency key. A second job with the same key in the same subsystem is a repeat of the first: it gets the same
+    /// result and runs nothing.
+    package var key: String
+    /// The parameters, as JSON text in UTF-8.
+    package var payload: [UInt8]
+    /// A queue that gets a copy of the result. The result is always published to the exchange `gaia.results`.
+    package var replyTo: String?
+    /// Copied into the result. If nil, the result has the key instead.
+    package var correlationID: String?
+    /// The user, lesson or classroom that the job is for. Events name it.
+    package var subject: String?
+    /// The W3C trace context of the caller.
+    package var traceparent: String?
+    /// How long the job may take in total, including all retries. The time runs from the first claim. Nil means no limit.
+    /// The type's timeout still applies to each attempt.
+    package var deadline: Duration?
+    /// The maximum number of attempts. If nil, the type's retry policy decides.
+    package var attemptsMax: Int?
+    /// The pauses between attempts. If nil, the type's retry policy decides.
+    package var backoff: Backoff?
+    /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
+    package var isUrgent = false
+    /// The name of the program that publishes the job.
+    package var producer: String?
+
+    package init(
+        type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
+        subject: String? = nil, traceparent: String? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
+        backoff: Backoff? = nil, isUrgent: Bool = false, producer: String? = nil
+    ) {
+        self.type = type
+        self.key = key
+        self.payload = payload
+        self.replyTo = replyTo
+        self.correlationID = correlationID
+        self.subject = subject
+        self.traceparent = traceparent
+        self.deadline = deadline
+        self.attemptsMax = attemptsMax
+        self.backoff = backoff
+        self.isUrgent = isUrgent
+        self.producer = producer
+    }
+
+    /// Creates a job from typed parameters.
+    ///
+    /// - Throws: `EncodingError` if the parameters cannot be written as JSON.
+    package init<Parameters: JobParameters>(
+        _ parameters: Parameters, key: String, replyTo: String? = nil, correlationID: String? = nil,
+        subject: String? = nil
+    ) throws {
+        self.init(
+            type: Parameters.type, key: key, payload: Array(try PayloadCoding.encode(parameters).utf8),
+            replyTo: replyTo, correlationID: correlationID, subject: subject)
+    }
+
+    /// Subsystem and key. They identify the job in the whole fleet.
+    package var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
+}
+
+/// The final result of a job, as published in a result message.
+///
+/// A result can be published more than once. The ``id`` is the same each time, so consumers can use it to drop duplicates.
+package struct JobResult: Sendable, Equatable {
+    package let identity: JobIdentity
+    package let type: String
+    /// A final state.
+    package let state: JobState
+    /// The number of attempts that were used.
+    package let attempt: Int
+    /// When the job ended: ISO 8601 in UTC, from the database's clock.
+    package let finishedAt: String
+    /// The handler's output as JSON text. Nil unless the job succeeded.
+    package let output: String?
+    /// The last error as JSON text. Nil if the job succeeded.
+    package let error: String?
+
+    package init(
+        identity: JobIdentity, type: String, state: JobState, attempt: Int, finishedAt: String, output: String?,
+        error: String?
+    ) {
+        self.identity = identity
+        self.type = type
+        self.state = state
+        self.attempt = attempt
+        self.finishedAt = finishedAt
+        self.output = output
+        self.error = error
+    }
+
+    /// `SUBSYSTEM/KEY/STATE`. A job can become `discarded` or `indeterminate` more than once, because an operator can run it again.
+    /// So these two states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312906`.
+    package var id: String {
+        let job = "\(identity.subsystem)/\(identity.key)/"
+        guard state == .discarded || state == .indeterminate else { return job + state.rawValue }
+        let end = "\(state.rawValue)-\(finishedAt.filter(\.isNumber))"
+        // An AMQP message id has at most 255 bytes. With the longest subsystem and key, 13 digits are left.
+        return job + end.suffix(max(0, 255 - job.utf8.count))
+    }
+
+    /// The message body: a CloudEvents 1.0 document in structured JSON.
+    package var document: [UInt8] {
+        CloudEvent.document(
+            id: id, source: identity.subsystem, type: "job.\(state.rawValue)", subject: identity.key, time: finishedAt,
+            reserving: 384 + (output?.utf8.count ?? 0) + (error?.utf8.count ?? 0)
+        ) { json in
+            json.member("job", type)
+            json.member("key", identity.key)
+            json.member("outcome", state.rawValue)
+            json.member("attempt", attempt)
+            if let output { json.member("output", json: output) }
+            if let error { json.member("error", json: error) }
+        }
+    }
+}
+
+extension JobFailure {
+    /// The error as JSON text, as stored in the ledger and published.
+    package func document(attempt: Int, worker: String) -> String {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("kind", kind.name)
+        json.member("code", code)
+        json.member("message", message)
+        json.member("attempt", attempt)
+        json.member("worker", worker)
+        json.endObject()
+        return json.text
+    }
+}

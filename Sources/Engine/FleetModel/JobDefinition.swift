@@ -1,0 +1,402 @@
+import FoundationEssentials
+
+/// The typed input of a job: the producer encodes it, the handler receives it.
+///
+/// ```swift
+/// struct Greet: JobParameters {
+///     static let type: JobType = "hello.greet.v1"
+///     var name: String
+/// }
+/// ```
+///
+/// Properties are encoded like this, in payloads and in outputs:
+///
+/// | Swift | JSON | schema |
+/// |---|---|---|
+/// | `Date` | RFC 3339 string such as `"2026-01-31T08:00:00Z"`; fractions and offsets work | ``JSONSchema/time(description:)`` |
+/// | `Data` | string in base64 | `.string()` |
+/// | `URL`, `UUID` | string | `.string(format: "uri")`, `.string(format: "uuid")` |
+/// | `Int64`, `UInt64` | number, all digits | `.integer()` |
+/// | `Decimal` | number, at most 38 digits | `.number()` |
+/// | ``RawJSON`` | any JSON, kept as text | `.any()` |
+/// | dictionary with keys of type `String` or `Int` | object | `.map(of:)` |
+///
+/// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
+package protocol JobParameters: Codable, Sendable {
+    /// The job type's name in messages, such as `hello.greet.v1`. Increase the version when old payloads can no longer be
+    /// decoded.
+    static var type: JobType { get }
+    /// Describes the payload to producers in other languages; `gaia types --json` prints it. The default allows any object.
+    /// ``JSONSchema/inferred(from:)`` derives a schema from a Swift type.
+    static var schema: JSONSchema { get }
+    /// Describes the handler's output, so that `gaia types check` can find changes that break its consumers. The default allows
+    /// any value. Outputs are not checked against it.
+    static var outputSchema: JSONSchema { get }
+    /// Checks what decoding cannot check, such as ranges. Throw ``InvalidParameters`` to reject the job before it runs.
+    func validate() throws(InvalidParameters)
+    /// Whether this job may run again after it was interrupted. Implement it if that depends on the parameters. The default is
+    /// true. If the ``JobDefinition`` is not repeatable, this has no effect.
+    var isRepeatable: Bool { get }
+}
+
+extension JobParameters {
+    package static var schema: JSONSchema { .object([:]) }
+    package static var outputSchema: JSONSchema { .any() }
+    package func validate() throws(InvalidParameters) {}
+    package var isRepeatable: Bool { true }
+}
+
+/// The payload of a job is not valid. The message is dead-lettered and the handler does not run.
+package struct InvalidParameters: Error, Sendable, CustomStringConvertible {
+    package let description: String
+    package init(_ description: String) { self.description = description }
+}
+
+/// The job that a handler runs, and what the fleet offers the handler: progress reports, locks and limits.
+package struct JobContext: Sendable {
+    /// The context of the current handler, also in its child tasks. Nil outside of handlers. Log lines use it to name their job.
+    @TaskLocal package static var current: JobContext?
+
+    package let type: JobType
+    package let key: String
+    /// The number of this attempt, starting at 1.
+    package let attempt: Int
+    /// The fencing token, which rises with every claim of this job. Pass it to systems that can reject writes with an older
+    /// token.
+    package let token: Int64
+    /// The user, lesson or classroom that the job is for, if the producer named one.
+    package let subject: String?
+    /// The W3C trace context to pass on to services that the handler calls. If the worker sends traces, it names the worker's
+    /// span; otherwise it is the producer's.
+    package let traceparent: String?
+    /// Used by ``withLock(_:within:isolation:_:)``.
+    let locks: any JobLocks
+    /// Rate and concurrency limits that the whole fleet shares.
+    package let limits: any JobLimits
+    /// Used by ``enqueue(_:after:before:always:)`` and ``upstream(_:)``.
+    let workflows: (any JobWorkflows)?
+    /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
+    var middleware: [any JobMiddleware] = []
+
+    private let report: @Sendable (JobProgress) -> Void
+    private let confirm: @Sendable () async throws -> Void
+
+    /// The job's key, which is the same in all attempts. Pass it to services that accept an idempotency key.
+    package var idempotencyKey: String { key }
+
+    /// Reports progress. You can call this as often as you like: about once a second, the latest report is stored in the ledger
+    /// and published as an event. A report can be lost if the worker dies.
+    ///
+    /// - Parameters:
+    ///   - fraction: from 0 to 1; other values are clamped.
+    ///   - note: a text for people, cut to ``JobProgress/noteCharactersMax`` characters.
+    package func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
+
+    /// Checks in the ledger that this attempt still owns the job. Call it right before an effect that cannot be fenced by
+    /// ``token``, such as renaming a finished file.
+    ///
+    /// - Throws: ``ClaimLost`` if another worker owns the job, or if the ledger does not answer.
+    package func confirmClaim() async throws { try await confirm() }
+
+    /// Creates a context. Workers do this for you; do it yourself to test a handler.
+    ///
+    /// - Parameters:
+    ///   - locks: the source of locks. The default works without a fleet.
+    ///   - limits: the source of limits. The default works without a fleet and limits nothing.
+    ///   - workflows: enqueues jobs and reads upstream results. Without it, both throw.
+    ///   - confirm: called by ``confirmClaim()``.
+    ///   - report: called by ``progress(_:_:)``.
+    package init(
+        type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
+        locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
+        workflows: (any JobWorkflows)? = nil,
+        confirm: @escaping @Sendable () async throws -> Void = {},
+        report: @escaping @Sendable (JobProgress) -> Void = { _ in }
+    ) {
+        self.limits = limits
+        self.workflows = workflows
+        self.confirm = confirm
+        self.report = report
+        self.type = type
+        self.key = key
+        self.attempt = attempt
+        self.token = token
+        self.subject = subject
+        self.traceparent = traceparent
+        self.locks = locks
+    }
+}
+
+/// This attempt may no longer own the job: another worker does, or the ledger did not answer.
+package struct ClaimLost: Error, Sendable, Equatable, CustomStringConvertible {
+    package let description: String
+    package init(_ description: String) { self.description = description }
+
+    /// The failure to record if a handler throws this error. The job is retried after a second and uses no attempt.
+    package var failure: JobFailure {
+        JobFailure(.throttled(retryAfter: .seconds(1)), code: "claim.lost", message: description)
+    }
+}
+
+/// The progress of a running job, as reported by its handler.
+package struct JobProgress: Sendable, Equatable {
+    /// From 0 to 1.
+    package let fraction: Double
+    /// A text for people.
+    package let note: String?
+
+    /// The longest note, in Unicode code points.
+    package static let noteCharactersMax = 200
+
+    package init(_ fraction: Double, _ note: String?) {
+        self.fraction = fraction.isNaN ? 0 : max(0, min(fraction, 1))
+        self.note = note?.repaired(lengthMax: Self.noteCharactersMax)
+    }
+
+    /// The JSON that is stored and published: `{"fraction": 0.5, "note": "…"}`.
+    package var document: String {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("fraction", json: "\((fraction * 10_000).rounded() / 10_000)")
+        if let note { json.member("note", note) }
+        json.endObject()
+        return json.text
+    }
+}
+
+/// A job type and its handler. A worker runs the definitions that you pass to it.
+///
+/// ```swift
+/// let greet = JobDefinition(Greet.self, retry: .never) { parameters, context in
+///     Greeting(text: "Hello, \(parameters.name)!")
+/// }
+/// ```
+///
+/// **Repeats.** A job runs at least once. After a crash its handler may run again, so make its effects idempotent: pass
+/// ``JobContext/idempotencyKey`` to the services that you call. If that is impossible, set `isRepeatable` to false. Then an
+/// interrupted job is not repeated. It becomes `indeterminate`, and an operator decides with `gaia job resolve`. The same happens
+/// if the handler throws any error other than a ``JobFailure`` or ``JobSnooze``.
+///
+/// **Cancellation.** Timeouts, deadlines, `gaia job cancel` and shutdown cancel the handler's task. Handlers must react to it, as
+/// `Task.sleep` and most async functions do.
+///
+/// **Errors.** Throw a ``JobFailure`` to choose between a retry and a permanent failure, or a ``JobSnooze`` to run later without
+/// using an attempt. After any other error, a repeatable job is retried.
+package struct JobDefinition: Sendable {
+    /// A job whose payload has been decoded and checked. Call it to run the handler.
+    package struct Prepared: Sendable {
+        /// Whether the job may run again after it was interrupted.
+        package let isRepeatable: Bool
+        fileprivate let run: @Sendable (JobContext) async throws -> String
+
+        package func callAsFunction(_ context: JobContext) async throws -> String { try await run(context) }
+
+        /// Turns an error that the handler threw into a failure. A `JobFailure` is used as it is. If the job is not repeatable,
+        /// any other error means that nobody knows whether the job took effect.
+        package func failure(of error: any Error) -> JobFailure {
+            let failure = JobFailure(error)
+            if isRepeatable || error is JobFailure { return failure }
+            return JobFailure(
+                .unsafe, code: failure.code,
+                message: "the job may have taken effect, and it is not safe to repeat: \(failure.message)")
+        }
+    }
+
+    package private(set) var type: JobType
+    /// Describes the payload.
+    package let schema: JSONSchema
+    /// Describes the output.
+    package let outputSchema: JSONSchema
+    /// When and how often failed attempts are retried.
+    package let retry: RetryPolicy
+    /// How long one attempt may take. Then its task is cancelled.
+    package let timeout: Duration
+    /// Whether jobs may run again after they were interrupted. ``JobParameters/isRepeatable`` can forbid it for single jobs.
+    package let isRepeatable: Bool
+    /// One sentence that `gaia types` shows.
+    package let summary: String
+    private var decode: @Sendable ([UInt8]) throws(InvalidParameters) -> Prepared
+
+    /// The default ``timeout``: five minutes.
+    package static let timeoutDefault: Duration = .seconds(300)
+
+    /// Defines a job whose handler returns a value. The value is encoded as JSON, stored in the ledger and published.
+    ///
+    /// - Parameters:
+    ///   - parameters: the type of the parameters. It also names the job type.
+    ///   - summary: one sentence that `gaia types` shows.
+    ///   - retry: when and how often failed attempts are retried.
+    ///   - timeout: how long one attempt may take.
+    ///   - isRepeatable: whether a job may run again after it was interrupted.
+    ///   - run: the handler.
+    package init<Parameters: JobParameters, Output: Encodable & Sendable>(
+        _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
+        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
+        run: @escaping @Sendable (Parameters, JobContext) async throws -> Output
+    ) {
+        (parameters as? any JobWithOutput.Type)?.requireOutput(Output.self)
+        self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
+            parameters, context -> String in
+            try PayloadCoding.encode(try await run(parameters, context))
+        }
+    }
+
+    /// Defines a job whose handler returns nothing. The output is `null`.
+    package init<Parameters: JobParameters>(
+        _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
+        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
+        run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
+    ) {
+        (parameters as? any JobWithOutput.Type)?.requireOutput(Void.self)
+        self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
+            parameters, context -> String in
+            try await run(parameters, context)
+            return "null"
+        }
+    }
+
+    private init<Parameters: JobParameters>(
+        _: Parameters.Type, summary: String, retry: RetryPolicy, timeout: Duration, isRepeatable: Bool,
+        rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
+    ) {
+        self.type = Parameters.type
+        self.schema = Parameters.schema
+        self.outputSchema = Parameters.outputSchema
+        self.retry = retry
+        self.timeout = timeout
+        self.isRepeatable = isRepeatable
+        self.summary = summary
+        self.decode = { payload throws(InvalidParameters) in
+            let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
+            try parameters.validate()
+            return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable) { context in
+                try await run(parameters, context)
+            }
+        }
+    }
+
+    /// The same handler for another job type, for example if version 2 has the same parameters as version 1.
+    package func renamed(_ type: JobType) -> JobDefinition {
+        var definition = self
+        definition.type = type
+        return definition
+    }
+
+    /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the
+    /// outermost.
+    package func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
+        var definition = self
+        definition.decode = { [decode] payload throws(InvalidParameters) in
+            let job = try decode(payload)
+            return Prepared(isRepeatable: job.isRepeatable) { context in
+                var context = context
+                context.middleware += middleware
+                return try await JobContext.$current.withValue(context) { [context] in
+                    try await middleware[...].run(context) { RawJSON(unchecked: try await job(context)) }.text
+                }
+            }
+        }
+        return definition
+    }
+
+    /// Decodes and checks a payload.
+    package func prepare(_ payload: [UInt8]) throws(InvalidParameters) -> Prepared {
+        try decode(payload)
+    }
+}
+
+/// An output that is already JSON text, for example part of a document whose numbers must keep all digits. It is not checked, so
+/// the handler must return valid JSON.
+package protocol EncodedOutput: Encodable, Sendable {
+    var json: String { get }
+}
+
+/// Encodes and decodes payloads and outputs.
+package enum PayloadCoding {
+    package static func encode(_ value: some Encodable) throws -> String {
+        if let value = value as? any EncodedOutput { return value.json }
+        let encoder = JSONEncoder()
+        // Sorted keys: the same output gives the same text on every worker.
+        encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
+        encoder.dateEncodingStrategy = .custom { date, encoder in
+            guard let text = RFC3339.text(date) else {
+                throw EncodingError.invalidValue(
+                    date,
+                    .init(codingPath: encoder.codingPath, debugDescription: "RFC 3339 allows only the years 0 to 9999"))
+            }
+            var container = encoder.singleValueContainer()
+            try container.encode(text)
+        }
+        let placeholders = RawJSONPlaceholders()
+        encoder.userInfo[.rawJSON] = placeholders
+        return placeholders.fill(try encoder.encode(value))
+    }
+
+    private static let decoder: JSONDecoder = {
+        let decoder = JSONDecoder()
+        decoder.userInfo[.rawJSON] = true
+        decoder.dateDecodingStrategy = .custom { decoder in
+            // Numbers are rejected: they could be seconds or milliseconds, since 1970 or since 2001.
+            guard let text = try? decoder.singleValueContainer().decode(String.self), let date = RFC3339.date(text)
+            else {
+                throw DecodingError.dataCorrupted(
+                    .init(
+                        codingPath: decoder.codingPath,
+                        debugDescription: "must be an RFC 3339 time such as \"2026-01-31T08:00:00Z\""))
+            }
+            return date
+        }
+        return decoder
+    }()
+
+    package static func decode<Value: Decodable>(_: Value.Type, from payload: [UInt8]) throws(InvalidParameters)
+        -> Value
+    {
+        do {
+            return try RawJSONSource.$current.withValue(RawJSONSource(payload)) {
+                try decoder.decode(Value.self, from: Data(payload))
+            }
+        } catch let error as DecodingError {
+            let halves = UnpairedSurrogates(in: payload)
+            guard let half = halves.first else { throw InvalidParameters(explain(error)) }
+            // The decoder does not name this cause, and a RawJSON can hold such text. So they are the cause only if all else is valid.
+            _ = try decode(Value.self, from: halves.repaired)
+            throw InvalidParameters(
+                "a string has half of a surrogate pair, such as \(half); it was probably cut in the middle of an emoji, "
+                    + "so cut it between two characters")
+        } catch let error as InvalidParameters {
+            throw error
+        } catch {
+            throw InvalidParameters("\(error)")
+        }
+    }
+
+    /// - Parameter depth: where `whole` is in the document. Members are named from there.
+    package static func explain(_ error: DecodingError, below depth: Int = 0, of whole: String = "the payload")
+        -> String
+    {
+        func place(_ path: [any CodingKey]) -> String {
+            path.count <= depth ? whole : "'" + path.dropFirst(depth).map(\.stringValue).joined(separator: ".") + "'"
+        }
+        return switch error {
+        case .keyNotFound(let key, let context): "\(place(context.codingPath + [key])) is missing"
+        case .typeMismatch(let type, let context): "\(place(context.codingPath)) is not of type \(wireName(type))"
+        case .valueNotFound(_, let context): "\(place(context.codingPath)) must not be null"
+        // The decoder does not say what is wrong, and its text sounds like a syntax error.
+        case .dataCorrupted(let context) where context.debugDescription == "The given data was not valid JSON.":
+            "the payload is not valid JSON, or has a number that does not fit, such as 1.5 for an integer"
+        case .dataCorrupted(let context): "\(place(context.codingPath)): \(context.debugDescription)"
+        @unknown default: "\(error)"
+        }
+    }
+
+    private static func wireName(_ type: any Any.Type) -> String {
+        switch type {
+        case is String.Type: "string"
+        case is Bool.Type: "boolean"
+        case is Int.Type, is Int64.Type, is Int32.Type, is UInt.Type: "integer"
+        case is Double.Type, is Float.Type: "number"
+        default: "\(type)".hasPrefix("Dictionary") ? "object" : "\(type)"
+        }
+    }
+}

@@ -1,0 +1,278 @@
+/// A job or schedule as a JSON object, as read by `gaia enqueue` and by the dispatcher's AMQP and HTTP interfaces:
+///
+/// ```json
+/// {"type": "api.request.v1", "key": "order-17", "payload": {"url": "http://…"}, "delay_ms": 5000}
+/// ```
+///
+/// `type`, `key` and `payload` are required. Optional: `delay_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
+/// `correlation_id`, `subject`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``). Unknown members
+/// are an error, so that a misspelt name is noticed.
+///
+/// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
+/// with this type, payload and options. A schedule cannot have `delay_ms` or `after`.
+package struct JobDocument: Sendable, Equatable {
+    package let job: Job
+    /// The payload as the text of ``RawJSON``.
+    package let payload: String
+    /// How long to wait before the job runs. Nil means no delay.
+    package let delay: Duration?
+    /// When the schedule is due. Nil for a single job.
+    package let cron: CronRequest?
+    /// The jobs that it waits for.
+    package let after: [Upstream]
+
+    /// The longest delay: ten years. A longer one is probably a mistake in the unit.
+    package static let delayMax: Duration = .seconds(10 * 365 * 86_400)
+
+    package init(job: Job, payload: String, delay: Duration?, cron: CronRequest? = nil, after: [Upstream] = []) {
+        self.job = job
+        self.payload = payload
+        self.delay = delay
+        self.cron = cron
+        self.after = after
+    }
+
+    /// Whether the job can be published now. Otherwise it is stored in the ledger until it is due.
+    package var isImmediate: Bool { cron == nil && after.isEmpty && (delay ?? .zero) <= .zero }
+
+    /// A copy with a changed job.
+    package func with(_ change: (inout Job) throws -> Void) rethrows -> JobDocument {
+        var job = job
+        try change(&job)
+        return JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
+    }
+
+    /// Reads one job.
+    ///
+    /// - Parameter text: the text of a ``RawJSON``.
+    package init(compact text: Substring.UTF8View) throws(InvalidJobDocument) {
+        do { try self.init(reading: text) } catch { throw error.naming(text) }
+    }
+
+    private init(reading text: Substring.UTF8View) throws(InvalidJobDocument) {
+        let fields = try DocumentFields(text, of: "a job", known: Self.names, otherwise: "a job must be a JSON object")
+        guard let typeName = try fields.string("type") else { throw InvalidJobDocument("'type' is missing") }
+        guard let key = try fields.string("key") else {
+            throw InvalidJobDocument("'key' is missing; it is the idempotency key")
+        }
+        guard let payload = fields["payload"] else { throw InvalidJobDocument("'payload' is missing") }
+        let type: JobType
+        do { type = try JobType(validating: typeName) } catch { throw InvalidJobDocument(error.description) }
+        if let flaw = Job.flaw(inKey: key) { throw InvalidJobDocument(flaw) }
+        var backoff: Backoff?
+        if let text = try fields.string("backoff") {
+            do { backoff = try Backoff(parsing: text) } catch { throw InvalidJobDocument(error.description) }
+        }
+        let urgent = fields["urgent"].map { String(Substring($0)) }
+        guard let isUrgent = [nil: false, "false": false, "true": true][urgent] else {
+            throw InvalidJobDocument("'urgent' must be true or false")
+        }
+        let delayMax = Int(Self.delayMax.milliseconds)
+        let delay = try fields.integer("delay_ms", 0...delayMax)
+        self.payload = String(Substring(payload))
+        self.delay = delay.map { .milliseconds($0) }
+        self.job = Job(
+            type: type, key: key, payload: Array(payload), replyTo: try fields.string("reply_to"),
+            correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
+            deadline: try fields.integer("deadline_ms", 1...delayMax).map { .milliseconds($0) },
+            attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
+            isUrgent: isUrgent)
+        for (name, value) in [
+            ("reply_to", job.replyTo), ("correlation_id", job.correlationID), ("subject", job.subject),
+        ] {
+            if let value, let flaw = Job.flaw(inShortText: value) { throw InvalidJobDocument("'\(name)' \(flaw)") }
+        }
+        after = if let text = fields["after"] { try Upstream.list(compact: text) } else { [] }
+        cron = if let text = fields["cron"] { try CronRequest(compact: text) } else { nil }
+        if cron != nil { try Self.checkSchedule(fields, key) }
+    }
+
+    private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {
+        for (name, reason) in [
+            ("delay_ms", "'every' says when its jobs run"), ("after", "each tick would wait for the same jobs"),
+        ] where fields[name] != nil {
+            throw InvalidJobDocument("'\(name)' cannot be combined with 'cron', because \(reason); remove one of them")
+        }
+        guard key.utf8.count <= CronRequest.nameBytesMax else {
+            throw InvalidJobDocument(
+                "the key has \(key.utf8.count) bytes; the key of a schedule is its name and can have at most "
+                    + "\(CronRequest.nameBytesMax)")
+        }
+    }
+
+    /// Reads one job from JSON text.
+    package init(_ bytes: [UInt8]) throws(InvalidJobDocument) {
+        let text: String
+        do { text = try RawJSON(bytes).text } catch { throw InvalidJobDocument(error.description) }
+        try self.init(compact: text[...].utf8)
+    }
+
+    private static let names = [
+        "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
+        "backoff", "urgent", "cron", "after",
+    ]
+}
+
+extension JobDocument {
+    /// The job as a line of a file.
+    package var line: String {
+        var text = JSONWriter()
+        text.beginObject()
+        text.member("type", job.type.name)
+        text.member("key", job.key)
+        text.member("payload", json: payload)
+        if let delay { text.member("delay_ms", delay.milliseconds) }
+        if let cron {
+            text.beginObject("cron")
+            text.member("every", cron.expression.description)
+            text.member("zone", cron.zone)
+            text.member("catch_up", cron.catchUp.rawValue)
+            text.member("overlap", cron.overlap.rawValue)
+            text.endObject()
+        }
+        if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }
+        if let attemptsMax = job.attemptsMax { text.member("max_attempts", attemptsMax) }
+        if let replyTo = job.replyTo { text.member("reply_to", replyTo) }
+        if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
+        if let subject = job.subject { text.member("subject", subject) }
+        if let backoff = job.backoff { text.member("backoff", backoff.description) }
+        if job.isUrgent { text.member("urgent", json: "true") }
+        if !after.isEmpty { text.member("after", json: after.document) }
+        text.endObject()
+        return text.text
+    }
+}
+
+/// The members of a JSON object. Unknown members are an error.
+package struct DocumentFields {
+    private var fields: [String: Substring.UTF8View] = [:]
+
+    /// - Parameter text: the text of a ``RawJSON``.
+    package init(
+        _ text: Substring.UTF8View, of what: String, known: [String], otherwise: String
+    ) throws(InvalidJobDocument) {
+        guard let members = JSONSlices.members(of: text) else { throw InvalidJobDocument(otherwise) }
+        for member in members { fields[member.name] = member.value }
+        for name in fields.keys.sorted() where !known.contains(name) {
+            throw InvalidJobDocument(
+                "'\(name)' is not a member of \(what); allowed are \(known.joined(separator: ", "))")
+        }
+    }
+
+    /// Treats members that are null as absent.
+    package mutating func removeNulls() { fields = fields.filter { !$0.value.elementsEqual("null".utf8) } }
+
+    package subscript(_ name: String) -> Substring.UTF8View? { fields[name] }
+
+    package func string(_ name: String) throws(InvalidJobDocument) -> String? {
+        guard let text = fields[name] else { return nil }
+        guard text.first == UInt8(ascii: "\""), let value = JSONString.text(text) else {
+            throw InvalidJobDocument("'\(name)' must be a string without unpaired surrogates")
+        }
+        return value
+    }
+
+    package func integer(_ name: String, _ range: ClosedRange<Int>) throws(InvalidJobDocument) -> Int? {
+        guard let text = fields[name] else { return nil }
+        guard let value = Self.integer(String(Substring(text))), range.contains(value) else {
+            throw InvalidJobDocument(
+                "'\(name)' must be a whole number from \(range.lowerBound) to \(range.upperBound)")
+        }
+        return value
+    }
+
+    /// Reads a whole number. `5.0` is accepted too, because some encoders know only floating-point numbers.
+    private static func integer(_ text: String) -> Int? {
+        // Only JSON numbers begin with a digit or a minus sign.
+        guard let first = text.utf8.first, first == UInt8(ascii: "-") || (0x30...0x39).contains(first) else {
+            return nil
+        }
+        return Int(text) ?? Double(text).flatMap { Int(exactly: $0) }
+    }
+}
+
+/// A request to the dispatcher with several jobs: `{"jobs": [job, …]}`.
+package struct EnqueueRequest: Sendable {
+    /// The jobs. An invalid job has its error instead.
+    package let jobs: [Result<JobDocument, InvalidJobDocument>]
+
+    /// The maximum number of jobs in one request.
+    package static let jobsMax = 10_000
+
+    package init(_ bytes: [UInt8]) throws(InvalidJobDocument) {
+        let text: String
+        do { text = try RawJSON(bytes).text } catch { throw InvalidJobDocument(error.description) }
+        try self.init(compact: text[...].utf8)
+    }
+
+    /// Reads a request.
+    ///
+    /// - Parameter text: the text of a ``RawJSON``.
+    package init(
+        compact text: Substring.UTF8View, atMost jobsMax: Int = EnqueueRequest.jobsMax
+    ) throws(InvalidJobDocument) {
+        guard let members = JSONSlices.members(of: text), members.count == 1, members[0].name == "jobs",
+            let elements = JSONSlices.elements(of: members[0].value)
+        else {
+            throw InvalidJobDocument("a request must be an object with one member, 'jobs', which is a list of jobs")
+        }
+        guard elements.count <= jobsMax else {
+            throw InvalidJobDocument("the request has \(elements.count) jobs; at most \(jobsMax) are allowed")
+        }
+        jobs = elements.map { element in
+            do throws(InvalidJobDocument) {
+                return .success(try JobDocument(compact: element))
+            } catch {
+                return .failure(error)
+            }
+        }
+    }
+
+    /// Whether the text of a ``RawJSON`` is such a request, and not a single job.
+    package static func matches(_ text: Substring.UTF8View) -> Bool {
+        JSONSlices.members(of: text)?.contains { $0.name == "jobs" } ?? false
+    }
+}
+
+/// A JSON document is not a valid job. The description says why.
+package struct InvalidJobDocument: Error, Sendable, Equatable, CustomStringConvertible {
+    package let description: String
+    /// What can be read of the job's name, so that the jobs that wait for it can be refused too.
+    package private(set) var subsystem, key: String?
+
+    package init(_ description: String) { self.description = description }
+
+    fileprivate func naming(_ text: Substring.UTF8View) -> InvalidJobDocument {
+        var error = self
+        for member in JSONSlices.members(of: text) ?? [] where member.value.first == UInt8(ascii: "\"") {
+            if member.name == "key" { error.key = JSONString.text(member.value) }
+            guard member.name == "type", let type = JSONString.text(member.value) else { continue }
+            let subsystem = String(type.prefix { $0 != "." })
+            if subsystem != type, JobType.isSubsystem(subsystem) { error.subsystem = subsystem }
+        }
+        return error
+    }
+}
+
+extension Job {
+    /// Checks an idempotency key. Returns what is wrong with it, or nil.
+    package static func flaw(inKey key: String) -> String? {
+        if key.isEmpty { return "the idempotency key is empty; use a text that is unique to this job" }
+        if key.utf8.count > JobIdentity.keyBytesMax {
+            return
+                "the idempotency key has \(key.utf8.count) bytes; at most \(JobIdentity.keyBytesMax) are allowed, "
+                + "so use a hash of it"
+        }
+        if key.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F }) {
+            return "the idempotency key contains a control character; use printable text"
+        }
+        return nil
+    }
+
+    /// Checks a text that is sent as an AMQP short string. Returns what is wrong with it, or nil.
+    package static func flaw(inShortText text: String) -> String? {
+        if text.utf8.count > 255 { return "has \(text.utf8.count) bytes; at most 255 are allowed" }
+        if text.utf8.contains(0) { return "contains a NUL character" }
+        return nil
+    }
+}

@@ -1,0 +1,64 @@
+/// Thrown by a handler to say why an attempt failed and whether to retry the job. Any other error counts as transient.
+///
+/// ```swift
+/// guard let user = try await find(id) else {
+///     throw JobFailure(.permanent, code: "user.unknown", message: "there is no user \(id)")
+/// }
+/// ```
+package struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
+    /// Decides what happens to the job next.
+    package enum Kind: Sendable, Equatable {
+        /// The next attempt may succeed. The job is retried after the backoff of its retry policy.
+        case transient
+        /// A server asked to slow down. The job is retried after this pause and uses no attempt.
+        case throttled(retryAfter: Duration)
+        /// Every attempt would fail. The job becomes `discarded`.
+        case permanent
+        /// The job may have taken effect, and it is not safe to repeat. It becomes `indeterminate`, and an operator decides.
+        case unsafe
+
+        /// The name stored in the ledger.
+        package var name: String {
+            switch self {
+            case .transient: "transient"
+            case .throttled: "throttled"
+            case .permanent: "permanent"
+            case .unsafe: "unsafe"
+            }
+        }
+    }
+
+    package let kind: Kind
+    /// A short, stable code to group failures by, such as `api.503` or `timeout`.
+    package let code: String
+    /// What happened, for people. It is stored and published, so it must not contain secrets.
+    package let message: String
+
+    /// The longest message, in Unicode code points. Longer ones are cut.
+    package static let messageCharactersMax = 2_000
+    /// The longest code, in the same way.
+    package static let codeCharactersMax = 200
+
+    /// Code and message are cut if they are too long, and NUL becomes U+FFFD. An empty code becomes `error`.
+    package init(_ kind: Kind, code: String, message: String) {
+        self.kind = kind
+        self.code = code.isEmpty ? "error" : code.repaired(lengthMax: Self.codeCharactersMax)
+        self.message = message.repaired(lengthMax: Self.messageCharactersMax)
+    }
+
+    package var description: String { "\(code): \(message)" }
+
+    /// Converts any error. Errors of locks, limits, claims and workflows keep their meaning; unknown errors are transient.
+    package init(_ error: any Error) {
+        switch error {
+        case let failure as JobFailure: self = failure
+        case let error as LockError: self = error.failure
+        case let error as LimitError: self = error.failure
+        case let error as ClaimLost: self = error.failure
+        case let error as WorkflowError: self = error.failure
+        case is CancellationError:
+            self.init(.transient, code: "cancelled", message: "the handler was cancelled before it could finish")
+        default: self.init(.transient, code: "\(Swift.type(of: error))", message: "\(error)")
+        }
+    }
+}

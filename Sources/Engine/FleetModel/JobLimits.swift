@@ -1,0 +1,105 @@
+/// Rate and concurrency limits that all workers of the fleet share. Operators set them with `gaia limit`.
+///
+/// A limit has a name. It can have a *rate* (units per second), a *concurrency* (how many jobs can hold a permit at once, as with
+/// a semaphore), or both. It can also be closed for a while. Names that nobody has configured are not limited, and cost almost
+/// nothing.
+///
+/// In tests, use ``InMemoryLimits``.
+package protocol JobLimits: Sendable {
+    /// Takes units of a rate, such as calls or bytes. Waits until they are available.
+    ///
+    /// - Parameters:
+    ///   - name: the limit, such as `api.host.example.org` or `network.bytes`.
+    ///   - limit: how long to wait at most. With zero, it does not wait.
+    /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
+    func spend(_ units: Int, of name: String, within limit: Duration) async throws
+
+    /// Takes a permit. Waits until one is free. Return it with ``leave(_:)``, or use ``withPermit(_:within:isolation:_:)``.
+    ///
+    /// - Throws: ``LimitError``, or `CancellationError`. Then no permit was taken.
+    func enter(_ name: String, within limit: Duration) async throws -> LimitPermit
+
+    /// Returns a permit.
+    func leave(_ permit: LimitPermit)
+
+    /// Closes a limit for the whole fleet, for example because a server asked for a pause. Until the pause is over, every
+    /// call for this limit throws ``LimitError/closed(name:reopens:)`` at once. If it is closed for longer already, this has no
+    /// effect.
+    func close(_ name: String, for pause: Duration)
+}
+
+/// A permit that a job holds.
+package struct LimitPermit: Sendable, Hashable {
+    package let name: String
+    /// Identifies the permit.
+    package let number: Int64
+
+    package init(name: String, number: Int64) {
+        self.name = name
+        self.number = number
+    }
+}
+
+/// A limit could not be used. If the handler does not catch this error, the job is retried later and uses no attempt. A job that
+/// is not repeatable becomes `indeterminate` instead, because the handler may have done something before. If it has not, catch the
+/// error and throw its ``failure``.
+package enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
+    /// The wait would have been too long. Try again after about this time.
+    case busy(name: String, retryAfter: Duration)
+    /// The limit is closed. It opens again after this time.
+    case closed(name: String, reopens: Duration)
+    /// The database did not answer in time.
+    case unavailable(name: String, reason: String)
+
+    package var description: String {
+        switch self {
+        case .busy(let name, let pause): "the limit '\(name)' is used up for another \(pause)"
+        case .closed(let name, let pause): "the limit '\(name)' is closed for the whole fleet for another \(pause)"
+        case .unavailable(let name, let reason): "the limit '\(name)' could not be checked: \(reason)"
+        }
+    }
+
+    /// The failure to record if a handler throws this error.
+    package var failure: JobFailure {
+        func later(_ pause: Duration, _ code: String) -> JobFailure {
+            // Jitter, so that the waiting jobs do not all come back at the same moment.
+            JobFailure(
+                .throttled(retryAfter: max(.milliseconds(100), pause) * Double.random(in: 1...1.25)), code: code,
+                message: description)
+        }
+        return switch self {
+        case .busy(_, let pause): later(pause, "limit.busy")
+        case .closed(_, let pause): later(pause, "limit.closed")
+        case .unavailable: later(.seconds(1), "limit.unavailable")
+        }
+    }
+}
+
+/// Bounds for the use of limits.
+package enum LimitBound {
+    /// The longest name in bytes.
+    package static let nameBytesMax = 200
+    /// The default wait. It is short because a waiting job occupies a slot: it is better to retry later.
+    package static let waitDefault: Duration = .seconds(5)
+    /// The longest time for which a limit can be closed.
+    package static let closeMax: Duration = .seconds(24 * 60 * 60)
+
+    /// Whether a text can name a limit: 1 to ``nameBytesMax`` bytes without spaces. An asterisk is allowed only as `.*` at the
+    /// end, which makes the name a pattern.
+    package static func isName(_ name: String) -> Bool {
+        let own = name.hasSuffix(".*") ? name.utf8.dropLast(2) : name.utf8[...]
+        return (1...nameBytesMax).contains(name.utf8.count) && own.allSatisfy { $0 > 0x20 && $0 != 0x7F && $0 != 0x2A }
+    }
+}
+
+extension JobLimits {
+    /// Takes a permit, runs `body`, and returns the permit.
+    package func withPermit<Value>(
+        _ name: String, within limit: Duration = LimitBound.waitDefault, isolation: isolated (any Actor)? = #isolation,
+        _ body: () async throws -> Value
+    ) async throws -> Value {
+        let permit = try await enter(name, within: limit)
+        defer { leave(permit) }
+        return try await body()
+    }
+}

@@ -1,0 +1,104 @@
+/// The name of a job type in messages, such as `api.request.v1`.
+///
+/// A name has two or more parts, separated by dots. Each part starts with a letter and consists of lower-case letters, digits and
+/// hyphens. The last part is `v` and a number. The first part is the subsystem; all types of a subsystem share its queue.
+package struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleByStringLiteral {
+    /// The whole name.
+    package let name: String
+    /// The first part of the name.
+    package let subsystem: String
+
+    /// The longest name, in UTF-8 bytes. AMQP allows 255, and routing keys add an outcome or a prefix to the name.
+    package static let bytesMax = 120
+    /// The longest name of a subsystem, in UTF-8 bytes. It must fit into a result's `message_id`, together with the key and the
+    /// state.
+    package static let subsystemBytesMax = 40
+
+    /// The first word in the routing key of an urgent job. No subsystem can have this name.
+    package static let urgentLane = "urgent"
+
+    /// Checks a name from outside, such as user input.
+    package init(validating name: String) throws(JobTypeError) {
+        guard name.utf8.count <= Self.bytesMax else {
+            throw JobTypeError(name: String(name.prefix(Self.bytesMax)) + "…")
+        }
+        let parts = name.utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
+        guard parts.count >= 2, let first = parts.first, let last = parts.last,
+            parts.dropLast().allSatisfy(Self.isPart), first.count <= Self.subsystemBytesMax,
+            !first.elementsEqual(Self.urgentLane.utf8), last.count >= 2, last.first == UInt8(ascii: "v"),
+            last.dropFirst().allSatisfy(Self.isDigit)
+        else { throw JobTypeError(name: name) }
+        self.name = name
+        self.subsystem = String(Substring(first))
+    }
+
+    /// For names in source code. An invalid name stops the program.
+    package init(stringLiteral value: String) {
+        do {
+            try self.init(validating: value)
+        } catch {
+            preconditionFailure(error.description)
+        }
+    }
+
+    package var description: String { name }
+
+    /// Whether a text is a valid name for a subsystem.
+    package static func isSubsystem(_ text: String) -> Bool {
+        text.utf8.count <= subsystemBytesMax && text != urgentLane && isPart(text.utf8[...])
+    }
+
+    private static func isPart(_ part: Substring.UTF8View) -> Bool {
+        guard let first = part.first, isLetter(first) else { return false }
+        return part.allSatisfy { isLetter($0) || isDigit($0) || $0 == UInt8(ascii: "-") }
+    }
+    private static func isLetter(_ byte: UInt8) -> Bool { (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(byte) }
+    private static func isDigit(_ byte: UInt8) -> Bool { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) }
+}
+
+/// A text is not a valid job type.
+package struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible {
+    /// The text, shortened if it is very long.
+    package let name: String
+    package var description: String {
+        "'\(name)' is not a valid job type; write SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, for example "
+            + "api.request.v1. SUBSYSTEM can have at most \(JobType.subsystemBytesMax) characters and cannot be "
+            + "'\(JobType.urgentLane)'"
+    }
+}
+
+/// Identifies a job: its subsystem, and its idempotency key within the subsystem. Both are compared byte by byte.
+package struct JobIdentity: Sendable, Hashable, Comparable, CustomStringConvertible {
+    package let subsystem: String
+    package let key: String
+
+    /// The longest idempotency key, in UTF-8 bytes. A result's `message_id` consists of subsystem, key and state, and AMQP allows
+    /// 255 bytes for it.
+    package static let keyBytesMax = 200
+
+    package init(subsystem: String, key: String) {
+        self.subsystem = subsystem
+        self.key = key
+    }
+
+    /// Reads `SUBSYSTEM/KEY`, the form of ``description``. Nil if there is no slash.
+    package init?(_ description: String) {
+        // Search the bytes: a slash and a combining accent after it are one `Character`.
+        guard let slash = description.utf8.firstIndex(of: UInt8(ascii: "/")) else { return nil }
+        subsystem = String(description[..<slash])
+        key = String(description.utf8[slash...].dropFirst()) ?? ""
+    }
+
+    package var description: String { "\(subsystem)/\(key)" }
+
+    package static func == (left: JobIdentity, right: JobIdentity) -> Bool {
+        ExactText(left.key) == ExactText(right.key) && ExactText(left.subsystem) == ExactText(right.subsystem)
+    }
+
+    /// Only the key: it differs for nearly all jobs, and each job is looked up about six times.
+    package func hash(into hasher: inout Hasher) { hasher.combine(ExactText(key)) }
+
+    package static func < (left: JobIdentity, right: JobIdentity) -> Bool {
+        (ExactText(left.subsystem), ExactText(left.key)) < (ExactText(right.subsystem), ExactText(right.key))
+    }
+}

@@ -1,0 +1,50 @@
+/// `gaia.noop.v1`: a job that does nothing, or sleeps. Use it to check that the fleet works, and to measure its speed.
+package struct NoopParameters: JobParameters {
+    package static let type: JobType = "gaia.noop.v1"
+    package static let schema = JSONSchema.object(
+        [
+            "note": .string(description: "anything; it is ignored"),
+            "ms": .integer(description: "how many milliseconds to sleep", min: 0, max: waitMax),
+            "limit": .string(description: "a rate limit of the fleet; the job takes one unit"),
+            "permit": .string(description: "a concurrency limit of the fleet; the job holds a permit while it sleeps"),
+        ], required: [], additional: true)
+
+    package var note: String?
+    /// How many milliseconds to sleep.
+    package var ms: Int?
+    /// A rate limit of the fleet. The job takes one unit.
+    package var limit: String?
+    /// A concurrency limit of the fleet. The job holds a permit while it sleeps.
+    package var permit: String?
+
+    /// The maximum for ``ms``: ten minutes.
+    package static let waitMax = 600_000
+
+    package init(note: String? = nil, ms: Int? = nil, limit: String? = nil, permit: String? = nil) {
+        self.note = note
+        self.ms = ms
+        self.limit = limit
+        self.permit = permit
+    }
+
+    package func validate() throws(InvalidParameters) {
+        if let ms, !(0...Self.waitMax).contains(ms) {
+            throw InvalidParameters("'ms' must be from 0 to \(Self.waitMax)")
+        }
+    }
+
+    /// Every `gaia worker` runs this definition.
+    package static let definition = JobDefinition(
+        NoopParameters.self, summary: "does nothing; for tests and benchmarks", timeout: .seconds(900)
+    ) { (parameters: NoopParameters, context: JobContext) async throws -> Void in
+        if let limit = parameters.limit {
+            try await context.limits.spend(1, of: limit, within: LimitBound.waitDefault)
+        }
+        guard let permit = parameters.permit else { return try await parameters.sleep() }
+        try await context.limits.withPermit(permit) { try await parameters.sleep() }
+    }
+
+    private func sleep() async throws {
+        if let ms, ms > 0 { try await Task.sleep(for: .milliseconds(ms)) }
+    }
+}

@@ -1,0 +1,122 @@
+/// How an attempt ended, before the retry policy decides what happens next. See ``Settlement``.
+package enum Outcome: Sendable {
+    /// The handler returned. The output is JSON text.
+    case succeeded(output: String)
+    case failed(JobFailure)
+    /// The handler threw a ``JobSnooze``. Nothing has failed, and no attempt is used.
+    case snoozed(JobSnooze)
+    /// The job was cancelled, and the handler has stopped.
+    case cancelled(JobFailure)
+    /// The worker returns the job so that another worker can run it. No attempt is used.
+    case handedBack
+}
+
+/// Thrown by a handler to run the job again later, for example because its input is not ready yet.
+///
+/// This uses no attempt and records no error. The job is discarded when it gets older than ``RetryPolicy/ageMax``. For the
+/// shortest and the longest pause, see ``Settlement/pauseMin``, ``Settlement/pauseMax`` and ``Settlement/ageDivisor``.
+package struct JobSnooze: Error, Sendable, Equatable {
+    /// How long to wait.
+    package let pause: Duration
+
+    package init(for pause: Duration) { self.pause = pause }
+}
+
+/// What happens to a job after an attempt. All decisions about retries are made here.
+package enum Settlement: Sendable, Equatable {
+    case succeed(output: String)
+    /// Run the job again after `delay`. `spendsAttempt` is false if a server asked for the pause.
+    case retry(JobFailure, delay: Duration, spendsAttempt: Bool)
+    case snooze(delay: Duration)
+    case discard(JobFailure)
+    case cancel(JobFailure)
+    /// Nobody knows whether the job took effect, so an operator must decide.
+    case markIndeterminate(JobFailure)
+    /// Return the job to the queue at once.
+    case handBack
+
+    /// The shortest pause after throttling or a snooze, even if a shorter one was requested. Neither uses an attempt, so without
+    /// a pause the job could run in an endless loop.
+    package static let pauseMin: Duration = .seconds(1)
+    /// The longest pause after throttling or a snooze. Longer ones are shortened to it.
+    package static let pauseMax: Duration = .seconds(24 * 60 * 60)
+    /// The pause after throttling or a snooze is at least the job's age divided by this number, so repeated pauses grow. A job
+    /// that always asks to run again at once runs about a hundred times in a week. No job waits more than a tenth longer than
+    /// necessary.
+    package static let ageDivisor = 10
+
+    /// Decides what happens after an outcome.
+    ///
+    /// - Parameters:
+    ///   - attempt: the number of the attempt that ended, starting at 1.
+    ///   - age: the time since the job's first claim.
+    package init(
+        _ outcome: Outcome, attempt: Int, attemptsMax: Int, age: Duration = .zero, policy: RetryPolicy,
+        using random: inout some RandomNumberGenerator
+    ) {
+        let ageMax = policy.ageMax ?? RetryPolicy.ageDefault
+        func again(_ failure: JobFailure, after delay: Duration, spendsAttempt: Bool) -> Settlement {
+            guard age + delay > ageMax else {
+                return .retry(failure, delay: delay, spendsAttempt: spendsAttempt)
+            }
+            return .discard(
+                JobFailure(
+                    failure.kind, code: failure.code,
+                    message: "\(failure.message); not retried, because the job would be older than \(ageMax) by then "
+                        + "(worker.retry_age_s, or the maximum age of its type)"))
+        }
+        func bounded(_ pause: Duration) -> Duration {
+            min(max(pause, age / Self.ageDivisor, Self.pauseMin), Self.pauseMax)
+        }
+        switch outcome {
+        case .succeeded(let output): self = .succeed(output: output)
+        case .handedBack: self = .handBack
+        case .cancelled(let failure): self = .cancel(failure)
+        case .snoozed(let snooze):
+            let delay = bounded(snooze.pause)
+            self =
+                age + delay > ageMax
+                ? .discard(
+                    JobFailure(
+                        .permanent, code: "too-old",
+                        message:
+                            "its handler still postpones it at the maximum age of \(ageMax) (worker.retry_age_s, or the "
+                            + "maximum age of its type)"))
+                : .snooze(delay: delay)
+        case .failed(let failure):
+            switch failure.kind {
+            case .permanent: self = .discard(failure)
+            case .unsafe: self = .markIndeterminate(failure)
+            case .throttled(let pause): self = again(failure, after: bounded(pause), spendsAttempt: false)
+            case .transient:
+                self =
+                    attempt >= attemptsMax
+                    ? .discard(failure)
+                    : again(
+                        failure, after: policy.delay(afterAttempt: attempt, using: &random), spendsAttempt: true)
+            }
+        }
+    }
+
+    /// Why the attempt failed; nil if it did not fail.
+    package var failure: JobFailure? {
+        switch self {
+        case .retry(let failure, _, _), .discard(let failure), .cancel(let failure), .markIndeterminate(let failure):
+            failure
+        case .succeed, .snooze, .handBack: nil
+        }
+    }
+
+    /// The job's new state.
+    package var state: JobState {
+        switch self {
+        case .succeed: .succeeded
+        case .retry: .retrying
+        case .snooze: .scheduled
+        case .discard: .discarded
+        case .cancel: .cancelled
+        case .markIndeterminate: .indeterminate
+        case .handBack: .queued
+        }
+    }
+}

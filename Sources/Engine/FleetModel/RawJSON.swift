@@ -1,0 +1,105 @@
+/// JSON that is passed on without decoding it. Numbers keep all their digits, and strings keep their escapes.
+///
+/// ```swift
+/// struct Forward: JobParameters {
+///     static let type: JobType = "mail.forward.v1"
+///     var event: RawJSON
+/// }
+/// ```
+///
+/// Only two things change: white space is removed, and the members of objects are sorted by name, because many encoders write
+/// them in random order. The ledger stores payloads in this form.
+///
+/// Use it for properties of parameters and outputs. It also works with other decoders and encoders, but they can round numbers.
+package struct RawJSON: Sendable, Hashable, CustomStringConvertible {
+    /// The JSON text.
+    package let text: String
+
+    /// Reads a JSON document.
+    package init(_ bytes: [UInt8]) throws(InvalidJSON) { text = try JSONNormalizer.text(of: bytes, isCanonical: false) }
+
+    /// Reads a JSON document.
+    package init(_ text: String) throws(InvalidJSON) { try self.init(Array(text.utf8)) }
+
+    /// Uses text that is known to be valid JSON, such as an output from the ledger. It is not checked.
+    package init(unchecked text: String) { self.text = text }
+
+    private init(part: Substring.UTF8View) { text = String(Substring(part)) }
+
+    package var description: String { text }
+
+    package static func == (left: RawJSON, right: RawJSON) -> Bool { ExactText(left.text) == ExactText(right.text) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(ExactText(text)) }
+
+    /// Whether two JSON texts mean the same, even if strings and numbers are spelled differently. False if one is not valid JSON.
+    package static func areSame(_ left: String, _ right: String) -> Bool {
+        if ExactText(left) == ExactText(right) { return true }
+        do throws(InvalidJSON) {
+            return ExactText(try CanonicalJSON.text(of: Array(left.utf8)))
+                == ExactText(try CanonicalJSON.text(of: Array(right.utf8)))
+        } catch {
+            return false
+        }
+    }
+
+    // MARK: Parts
+
+    /// The members of an object. Nil if it is not an object.
+    package var members: [(name: String, value: RawJSON)]? {
+        JSONSlices.members(of: text[...].utf8)?.map { ($0.name, RawJSON(part: $0.value)) }
+    }
+
+    /// The elements of an array. Nil if it is not an array.
+    package var elements: [RawJSON]? { JSONSlices.elements(of: text[...].utf8)?.map(RawJSON.init(part:)) }
+
+    /// A member of an object. Nil if there is none with this name.
+    package subscript(_ name: String) -> RawJSON? {
+        members?.first { ExactText($0.name) == ExactText(name) }?.value
+    }
+
+    /// The value of a string. Unpaired surrogates become U+FFFD. Nil if it is not a string.
+    package var string: String? {
+        text.utf8.first == UInt8(ascii: "\"")
+            ? String(decoding: JSONString.units(of: text.utf8[...]), as: UTF16.self) : nil
+    }
+
+    /// A copy of this object with the members of another object added. They replace members with the same names.
+    package func setting(_ others: RawJSON) throws(InvalidJSON) -> RawJSON {
+        guard let own = JSONSlices.members(of: text[...].utf8),
+            let others = JSONSlices.members(of: others.text[...].utf8)
+        else { throw InvalidJSON("only JSON objects can be merged") }
+        let names = Set(others.map { ExactText($0.name) })
+        let members = own.filter { !names.contains(ExactText($0.name)) } + others
+        return try RawJSON("{" + members.map { String(Substring($0.whole)) }.joined(separator: ",") + "}")
+    }
+
+    /// The text with line breaks and indentation, for people.
+    package var indented: String {
+        var output: [UInt8] = []
+        var depth = 0
+        var (isInString, isEscaped, isAfterOpening) = (false, false, false)
+        func line() -> [UInt8] { [UInt8(ascii: "\n")] + Array(repeating: UInt8(ascii: " "), count: 2 * depth) }
+        for byte in text.utf8 {
+            if isInString {
+                isInString = isEscaped || byte != UInt8(ascii: "\"")
+                isEscaped = !isEscaped && byte == UInt8(ascii: "\\")
+                output.append(byte)
+                continue
+            }
+            if byte == 0x20 || (0x09...0x0D).contains(byte) { continue }
+            let isClosing = byte == UInt8(ascii: "}") || byte == UInt8(ascii: "]")
+            if isClosing { depth -= 1 }
+            if isAfterOpening != isClosing { output += line() }
+            output.append(byte)
+            isAfterOpening = byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[")
+            switch byte {
+            case UInt8(ascii: "\""): isInString = true
+            case UInt8(ascii: "{"), UInt8(ascii: "["): depth += 1
+            case UInt8(ascii: ","): output += line()
+            case UInt8(ascii: ":"): output.append(UInt8(ascii: " "))
+            default: break
+            }
+        }
+        return String(decoding: output, as: UTF8.self)
+    }
+}

@@ -1,0 +1,162 @@
+/// `session.task.v1`: a task for an AI coding session. Sessions claim it over HTTP; see docs/sessions.md.
+package struct SessionTask: JobParameters, Equatable {
+    package static let type: JobType = "session.task.v1"
+    package static let schema = JSONSchema.object(
+        [
+            "title": .string(description: "one line that names the task", lengthMax: titleMax),
+            "instructions": .string(description: "what the session should do"),
+            "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: nameMax),
+            "priority": .integer(
+                description: "higher numbers go first; 0 when absent", min: priorities.lowerBound,
+                max: priorities.upperBound),
+            "capabilities": .array(of: .string(lengthMax: nameMax), description: "what the session must have"),
+            "paths": .array(
+                of: .string(lengthMax: pathMax),
+                description: "files and directories that it changes; tasks that overlap do not run at the same time"),
+            "estimate_minutes": .integer(
+                description: "how long it should take; only shown to the session", min: estimates.lowerBound,
+                max: estimates.upperBound),
+        ], required: ["title"], additional: false)
+
+    package var title: String
+    package var instructions: String?
+    /// The group of tasks that it belongs to. Sessions prefer the tasks of their own lesson.
+    package var lesson: String?
+    /// From -100 to 100. Higher numbers go first; the default is 0.
+    package var priority: Int?
+    /// Only a session that has all of these gets the task.
+    package var capabilities: [String]?
+    /// Files and directories that the task changes. Tasks whose paths overlap do not run at the same time.
+    package var paths: [String]?
+    package var estimateMinutes: Int?
+
+    enum CodingKeys: String, CodingKey, CaseIterable {
+        case title, instructions, lesson, priority, capabilities, paths
+        case estimateMinutes = "estimate_minutes"
+    }
+
+    /// The longest name of a lesson, capability or session, in Unicode code points.
+    package static let nameMax = 100
+    /// The most capabilities or paths.
+    package static let listMax = 100
+    static let titleMax = 200
+    static let pathMax = 300
+    /// Every claim compares the directories of all running tasks.
+    static let depthMax = 20
+    static let priorities = -100...100
+    static let estimates = 1...10_080
+
+    package init(
+        title: String, instructions: String? = nil, lesson: String? = nil, priority: Int? = nil,
+        capabilities: [String]? = nil, paths: [String]? = nil, estimateMinutes: Int? = nil
+    ) {
+        (self.title, self.instructions, self.lesson, self.priority) = (title, instructions, lesson, priority)
+        (self.capabilities, self.paths, self.estimateMinutes) = (capabilities, paths, estimateMinutes)
+    }
+
+    /// Refuses unknown members: with a misspelt `paths`, two sessions could change the same file.
+    package init(from decoder: any Decoder) throws {
+        struct Ignored: Decodable { init(from decoder: any Decoder) {} }
+        for name in try [String: Ignored](from: decoder).keys.sorted() where CodingKeys(rawValue: name) == nil {
+            let known = CodingKeys.allCases.map(\.rawValue).joined(separator: ", ")
+            throw InvalidParameters("'\(name.prefix(100))' is not a member of a task; allowed are \(known)")
+        }
+        let members = try decoder.container(keyedBy: CodingKeys.self)
+        title = try members.decode(String.self, forKey: .title)
+        instructions = try members.decodeIfPresent(String.self, forKey: .instructions)
+        lesson = try members.decodeIfPresent(String.self, forKey: .lesson)
+        priority = try members.decodeIfPresent(Int.self, forKey: .priority)
+        capabilities = try members.decodeIfPresent([String].self, forKey: .capabilities)
+        paths = try members.decodeIfPresent([String].self, forKey: .paths)
+        estimateMinutes = try members.decodeIfPresent(Int.self, forKey: .estimateMinutes)
+    }
+
+    package func validate() throws(InvalidParameters) {
+        let texts = [
+            ("title", [title], Self.titleMax), ("lesson", lesson.map { [$0] } ?? [], Self.nameMax),
+            ("capabilities", capabilities ?? [], Self.nameMax), ("paths", paths ?? [], Self.pathMax),
+        ]
+        for (name, values, lengthMax) in texts {
+            if values.count > Self.listMax {
+                throw InvalidParameters("'\(name)' can have at most \(Self.listMax) entries")
+            }
+            for value in values {
+                if let flaw = Self.flaw(inName: value, lengthMax: lengthMax) {
+                    throw InvalidParameters("'\(name)' \(flaw)")
+                }
+            }
+        }
+        for (name, value, range) in [
+            ("priority", priority, Self.priorities), ("estimate_minutes", estimateMinutes, Self.estimates),
+        ] {
+            guard let value, !range.contains(value) else { continue }
+            throw InvalidParameters("'\(name)' must be from \(range.lowerBound) to \(range.upperBound)")
+        }
+        for path in paths ?? [] where Self.segments(path).count > Self.depthMax {
+            throw InvalidParameters(
+                "the path '\(path)' has more than \(Self.depthMax) parts; name a directory above it")
+        }
+        for path in paths ?? []
+        where Self.segments(path).contains("..") || path.utf8.contains(where: "*\\".utf8.contains) {
+            throw InvalidParameters(
+                "the path '\(path)' has '..', '*' or '\\'; name a file or directory, such as src/parser")
+        }
+    }
+
+    /// Checks the name of a lesson, capability or session. Returns what is wrong with it, or nil.
+    package static func flaw(inName name: String, lengthMax: Int = nameMax) -> String? {
+        let isValid =
+            (1...lengthMax).contains(name.unicodeScalars.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
+        return isValid ? nil : "must have 1 to \(lengthMax) characters, and no control characters"
+    }
+
+    private static func segments(_ path: String) -> [String] {
+        path.utf8.split(separator: UInt8(ascii: "/")).map { String(decoding: $0, as: UTF8.self) }.filter { $0 != "." }
+    }
+
+    /// The columns of `gaia.task` for a payload, as JSON. `./src/` and `src` become the same path; the root is `.`.
+    package static func row(of payload: String) throws(InvalidParameters) -> String {
+        let task = try PayloadCoding.decode(Self.self, from: Array(payload.utf8))
+        let paths = (task.paths ?? []).map(segments)
+        func set(_ texts: [String]) -> JSONValue {
+            var seen: Set<ExactText> = []
+            return .array(texts.filter { seen.insert(ExactText($0)).inserted }.sorted().map { .string($0) })
+        }
+        func joined(_ segments: ArraySlice<String>) -> String {
+            segments.isEmpty ? "." : segments.joined(separator: "/")
+        }
+        return JSONValue.object([
+            "title": .string(task.title), "lesson": task.lesson.map { .string($0) } ?? .null,
+            "priority": .number(Double(task.priority ?? 0)), "capabilities": set(task.capabilities ?? []),
+            "paths": set(paths.map { joined($0[...]) }),
+            "prefixes": set(paths.flatMap { path in (0...path.count).map { joined(path.prefix($0)) } }),
+        ]).text()
+    }
+
+    /// Describes and checks the type.
+    package static let definition = JobDefinition(
+        pulled: Self.self, summary: "a task for an AI coding session", retry: RetryPolicy(attemptsMax: 3))
+}
+
+extension JobDefinition {
+    /// A type that pull workers run. The definition only checks payloads.
+    fileprivate init<Parameters: JobParameters>(pulled: Parameters.Type, summary: String, retry: RetryPolicy) {
+        self.init(pulled, summary: summary, retry: retry, timeout: .seconds(600)) { (_, _) -> Void in
+            throw JobFailure(.permanent, code: "pull-only", message: "only pull workers can run this type")
+        }
+    }
+
+    /// Accepts any payload.
+    private struct AnyParameters: JobParameters {
+        static let type: JobType = "any.any.v1"
+        init(from decoder: any Decoder) {}
+    }
+
+    /// Checks the jobs of a pull subsystem. The fleet knows only the payloads of tasks; pull workers check the others.
+    /// Metrics count those as `SUBSYSTEM.any.v1`, because producers can use any number of types.
+    package static func pulled(subsystem: String) throws(JobTypeError) -> JobDefinition {
+        if subsystem == SessionTask.type.subsystem { return SessionTask.definition }
+        return JobDefinition(pulled: AnyParameters.self, summary: "", retry: RetryPolicy())
+            .renamed(try JobType(validating: "\(subsystem).any.v1"))
+    }
+}

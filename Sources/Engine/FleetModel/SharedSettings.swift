@@ -1,0 +1,19 @@
+/// Settings that workers, dispatchers and the HTTP API share.
+package struct SharedSettings: SettingGroup {
+    /// How long to wait for the broker and the database at the start.
+    package var startWait: Duration = .seconds(60)
+    /// The largest payload of a job.
+    package var payloadBytesMax = 1 << 20
+    /// The largest output of a job.
+    package var outputBytesMax = 1 << 20
+
+    package init() {}
+
+    package static let settings: [Setting<SharedSettings>] = [
+        .duration(
+            "start.wait_ms", \.startWait, 0...3_600_000,
+            "How long a process waits for the broker and the database when it starts. Then it exits with status 69."),
+        .number("limits.payload_bytes", \.payloadBytesMax, 1...16_777_216, "The largest payload of a job."),
+        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job."),
+    ]
+}

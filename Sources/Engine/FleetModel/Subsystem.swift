@@ -1,0 +1,36 @@
+/// A group of job types that share a queue and resources, such as a connection pool.
+///
+/// Implement it if your handlers share something that must be closed at the end. Otherwise, pass the ``JobDefinition`` values to
+/// the worker.
+package protocol Subsystem: Sendable {
+    /// The job types and their handlers.
+    var definitions: [JobDefinition] { get }
+
+    /// The maximum number of jobs that a worker can run at once, if each needs something limited, such as a browser tab. The
+    /// worker does not lend these slots to other subsystems, and does not prefetch more jobs than this. Nil if only the settings
+    /// limit the number.
+    var slotLimit: Int? { get }
+
+    /// Current problems, such as "127.0.0.1:80 gets no calls for 4 s". `gaia status` and `gaia top` show the first ten, each cut
+    /// to 200 characters. While there are any, the subsystem's health is `warn`.
+    var notices: [String] { get }
+
+    /// The resources in use, such as "3 browsers", in up to 200 characters. `gaia status` shows it.
+    var resourceSummary: String? { get }
+
+    /// Releases all resources. The worker calls it once, after the last job has ended.
+    func close() async
+}
+
+/// Notices that programs recognise by their text.
+package enum SubsystemNotice {
+    /// `gaia doctor` explains how to fix it.
+    package static let sharedUser =
+        "its programs run as the user of the worker or of its browsers, and can read their files: docs/security.md"
+}
+
+extension Subsystem {
+    package var slotLimit: Int? { nil }
+    package var notices: [String] { [] }
+    package var resourceSummary: String? { nil }
+}

@@ -1,0 +1,11 @@
+import Glibc
+
+/// This machine's time of day. It can jump when the clock is set, so do not use it to measure durations.
+package enum WallClock {
+    /// Milliseconds since 1970.
+    package static var milliseconds: Int64 {
+        var time = timespec()
+        clock_gettime(CLOCK_REALTIME, &time)
+        return Int64(time.tv_sec) * 1_000 + Int64(time.tv_nsec) / 1_000_000
+    }
+}

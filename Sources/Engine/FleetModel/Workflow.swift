@@ -1,0 +1,221 @@
+/// A job that another job waits for: an entry of `after` in a ``JobDocument``.
+package struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
+    /// The job, as `SUBSYSTEM/KEY`. It does not have to exist yet.
+    package let job: String
+    /// Whether any end of that job is enough. Otherwise it must succeed.
+    package let always: Bool
+
+    /// The most entries in one `after`. Handlers can add more with ``JobContext/enqueue(_:after:before:always:)``.
+    package static let countMax = 100_000
+
+    package init(_ job: String, always: Bool = false) { (self.job, self.always) = (job, always) }
+    /// Takes the `identity` of a job, a handle or a context.
+    package init(_ job: JobIdentity, always: Bool = false) { self.init(job.description, always: always) }
+    package init(stringLiteral job: String) { self.init(job) }
+
+    package var subsystem: String { String(Substring(job.utf8.prefix { $0 != UInt8(ascii: "/") })) }
+
+    /// Reads the value of `after`.
+    static func list(compact text: Substring.UTF8View) throws(InvalidJobDocument) -> [Upstream] {
+        let form = #"'after' must be a list such as ["api/a", {"job": "api/b", "always": true}]"#
+        guard let elements = JSONSlices.elements(of: text) else { throw InvalidJobDocument(form) }
+        guard elements.count <= countMax else {
+            throw InvalidJobDocument(
+                "'after' can name at most \(countMax) jobs; let several jobs wait for a part each, and wait for those")
+        }
+        var list: [Upstream] = []
+        for element in elements {
+            var (name, always): (String?, Bool?) = (nil, false)
+            if element.first == UInt8(ascii: "\"") {
+                name = JSONString.text(element)
+            } else {
+                let fields = try DocumentFields(
+                    element, of: "an entry of 'after'", known: ["job", "always"], otherwise: form)
+                name = try fields.string("job")
+                if let word = fields["always"] { always = Bool(String(Substring(word))) }
+            }
+            guard let name, let always else { throw InvalidJobDocument(form) }
+            _ = try identity(name)
+            list.append(Upstream(name, always: always))
+        }
+        return list
+    }
+
+    /// Reads and checks `SUBSYSTEM/KEY`.
+    package static func identity(_ name: String) throws(InvalidJobDocument) -> JobIdentity {
+        guard let identity = JobIdentity(name), JobType.isSubsystem(identity.subsystem) else {
+            throw InvalidJobDocument(
+                "'\(PrintableText(String(name.prefix(100))))' does not name a job; write SUBSYSTEM/KEY, such as api/order-17"
+            )
+        }
+        if let flaw = Job.flaw(inKey: identity.key) {
+            throw InvalidJobDocument("'\(identity.subsystem)/…' does not name a job: \(flaw)")
+        }
+        return identity
+    }
+}
+
+extension [Upstream] {
+    /// Why these jobs cannot all have this `after`: one of them would wait for itself, and the others for it.
+    package func flaw(for jobs: [Job]) -> String? {
+        if isEmpty { return nil }
+        let named = Set(compactMap { JobIdentity($0.job) })
+        return jobs.first { named.contains($0.identity) }.map {
+            "\($0.identity) would wait for itself; remove the cycle from 'after'"
+        }
+    }
+
+    /// The value of `after` as JSON text.
+    package var document: String {
+        let entries = map { upstream in
+            var json = JSONWriter()
+            json.beginObject()
+            json.member("job", upstream.job)
+            if upstream.always { json.member("always", json: "true") }
+            json.endObject()
+            return json.text
+        }
+        return "[\(entries.joined(separator: ","))]"
+    }
+}
+
+/// What became of a job that the running job has waited for.
+package struct UpstreamResult: Sendable, Equatable {
+    package let job: JobIdentity
+    /// Its state now. Without `always` it is `succeeded`. A dead-lettered job is `discarded`. Nil if the ledger no longer has the job.
+    package let state: JobState?
+    /// Nil unless the job succeeded.
+    package let output: RawJSON?
+
+    package init(job: JobIdentity, state: JobState?, output: RawJSON?) {
+        (self.job, self.state, self.output) = (job, state, output)
+    }
+
+    /// Decodes the output.
+    ///
+    /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output has another form.
+    package func output<Output: Decodable>(as type: Output.Type) throws(WorkflowError) -> Output {
+        guard let output else { throw .invalid("\(job) has not succeeded, so it has no output; check its state first") }
+        do { return try PayloadCoding.decode(type, from: Array(output.text.utf8)) } catch {
+            throw .invalid("the output of \(job) is not a valid \(type): \(error)")
+        }
+    }
+}
+
+/// A handler could not enqueue jobs, or could not read the results of its upstream jobs.
+package enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
+    /// The same call would fail again, for example because a key belongs to another job.
+    case invalid(String)
+    /// The same call may work later, for example when the database answers again.
+    case unavailable(String)
+
+    package var description: String {
+        switch self {
+        case .invalid(let reason), .unavailable(let reason): reason
+        }
+    }
+
+    /// The failure to record if a handler throws this error.
+    package var failure: JobFailure {
+        switch self {
+        case .invalid: JobFailure(.permanent, code: "workflow.invalid", message: description)
+        case .unavailable: JobFailure(.transient, code: "workflow.unavailable", message: description)
+        }
+    }
+}
+
+/// What handlers need for workflows. A worker uses the ledger, and a `JobRunner` of `FleetTesting` uses its memory.
+package protocol JobWorkflows: Sendable {
+    /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:)``.
+    func enqueue(
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by attempt: JobContext)
+        async throws
+    /// The upstream jobs of a job, ordered by subsystem and key.
+    ///
+    /// - Parameter first: leaves out the jobs before this one.
+    func upstreams(of job: JobIdentity, from first: JobIdentity?, atMost count: Int) async throws -> [UpstreamResult]
+}
+
+extension JobContext {
+    /// Subsystem and key of the running job.
+    package var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
+
+    /// Jobs per transaction, and results per query. Both keep a worker's connections free for its claims.
+    private static let (jobsPerWrite, resultsPerRead) = (500, 100)
+
+    private var ledger: any JobWorkflows {
+        get throws(WorkflowError) {
+            guard let workflows else {
+                throw .invalid("this context has no fleet; pass 'workflows' to its initializer")
+            }
+            return workflows
+        }
+    }
+
+    /// Enqueues jobs, and can let another job wait for them too.
+    ///
+    /// ```swift
+    /// let children = try pages.map { try Job(Fetch(page: $0), key: "\(context.key)-page-\($0)") }
+    /// try await context.enqueue(children, before: "api/report")
+    /// ```
+    ///
+    /// The jobs can start at once, and they stay if this attempt fails. Give them the same keys in every attempt, so that the
+    /// next attempt adds only those that are missing.
+    ///
+    /// - Parameters:
+    ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job.
+    ///   - after: the jobs that each of them waits for.
+    ///   - next: a job, as `SUBSYSTEM/KEY`, that must wait for these jobs. It must already wait for the running job, directly or
+    ///     through others. That is what keeps it from starting too early.
+    ///   - always: whether any end of these jobs is enough for `next`.
+    /// - Throws: ``WorkflowError``; ``ClaimLost`` if this attempt no longer owns its job.
+    package func enqueue(
+        _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false
+    ) async throws {
+        if jobs.isEmpty { return }
+        try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
+            if let flaw = after.flaw(for: jobs) { throw WorkflowError.invalid("no job was enqueued: \(flaw)") }
+            var identity: JobIdentity?
+            var documents: [JobDocument] = []
+            do {
+                if let next { identity = try Upstream.identity(next) }
+                for job in jobs {
+                    documents.append(JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: nil))
+                }
+            } catch {
+                throw WorkflowError.invalid("no job was enqueued: \(error)")
+            }
+            for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
+                let part = Array(documents[start...].prefix(Self.jobsPerWrite))
+                try await ledger.enqueue(part, after: after, before: identity, always: always, by: self)
+            }
+        }
+    }
+
+    /// The result of a job that this job has waited for.
+    ///
+    /// - Parameter job: `SUBSYSTEM/KEY`.
+    /// - Throws: ``WorkflowError``, also if this job has not waited for that one.
+    package func upstream(_ job: String) async throws -> UpstreamResult {
+        let wanted: JobIdentity
+        do { wanted = try Upstream.identity(job) } catch { throw WorkflowError.invalid(error.description) }
+        guard let result = try await ledger.upstreams(of: identity, from: wanted, atMost: 1).first, result.job == wanted
+        else { throw WorkflowError.invalid("\(identity) has not waited for \(job); add it to 'after'") }
+        return result
+    }
+
+    /// Calls `body` with the result of each job that this job has waited for, ordered by subsystem and key. It reads a hundred at
+    /// a time, so there can be any number.
+    ///
+    /// - Throws: ``WorkflowError``, and the errors of `body`.
+    package func forEachUpstream(
+        isolation: isolated (any Actor)? = #isolation, _ body: (UpstreamResult) async throws -> Void
+    ) async throws {
+        var first: JobIdentity?
+        repeat {
+            let page = try await ledger.upstreams(of: identity, from: first, atMost: Self.resultsPerRead + 1)
+            for result in page.prefix(Self.resultsPerRead) { try await body(result) }
+            first = page.dropFirst(Self.resultsPerRead).first?.job
+        } while first != nil
+    }
+}

@@ -1,0 +1,228 @@
+import FleetModel
+import PostgresClient
+
+/// A worker and one of its epochs: the owner of the jobs that it claims in that epoch.
+package struct WorkerEpoch: Sendable, Hashable, CustomStringConvertible {
+    package let worker: Int64
+    package let epoch: Int32
+
+    package init(worker: Int64, epoch: Int32) {
+        self.worker = worker
+        self.epoch = epoch
+    }
+
+    package var description: String { "worker \(worker) epoch \(epoch)" }
+}
+
+/// A delivered job to claim.
+package struct ClaimRequest: Sendable {
+    package let job: Job
+    /// The payload as the text of `RawJSON`.
+    package let payload: String
+    /// Stored with the job on its first claim.
+    package let attemptsMax: Int
+    /// Whether the job can run again if its worker is lost while it runs.
+    package let isRepeatable: Bool
+
+    package init(job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true) {
+        self.job = job
+        self.payload = payload
+        self.attemptsMax = attemptsMax
+        self.isRepeatable = isRepeatable
+    }
+}
+
+/// The result of a claim.
+package enum ClaimAnswer: Sendable {
+    /// This attempt owns the job.
+    case claimed(Ownership)
+    /// The job has ended. This is its stored result.
+    case finished(JobResult)
+    /// The job ended with this claim and does not run: it was cancelled, or it lost its worker and must not be repeated, or too
+    /// many workers died while they ran it.
+    case ended(JobResult)
+    /// Another attempt owns the job, or it waits for its next attempt. The reply queue was added to the job's waiters, and the
+    /// job is scheduled, so this delivery can be acknowledged.
+    case parked
+    /// The key belongs to another job.
+    case conflict(type: String)
+    /// The job became free between two statements. Claim it again.
+    case again
+    /// The claiming epoch has ended.
+    case fenced
+    /// The job's row cannot be read, for this reason. Other jobs are not affected.
+    case unreadable(String)
+}
+
+/// The proof that an attempt owns a job.
+package struct Ownership: Sendable, Equatable {
+    package let token: Int64
+    package let attempt: Int
+    package let attemptsMax: Int
+    /// The time until the job's deadline, if it has one. Can be negative.
+    package let remaining: Duration?
+    /// The time since the job's first claim, or since a delayed job was due.
+    package let age: Duration
+    /// How many workers died while they ran the job.
+    package let crashes: Int
+
+    /// A job that has lost this many workers runs alone.
+    package static let crashesBeforeAlone = 2
+
+    /// Whether the job must run alone, so that another loss is certainly its own fault.
+    package var isSuspect: Bool { crashes >= Self.crashesBeforeAlone }
+
+    package init(
+        token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0
+    ) {
+        self.token = token
+        self.attempt = attempt
+        self.attemptsMax = attemptsMax
+        self.remaining = remaining
+        self.age = age
+        self.crashes = crashes
+    }
+}
+
+extension FleetStore {
+    /// A parked job is published again after this time, in case nobody notices that its worker has died. Usually the dispatcher
+    /// notices it earlier, and the job is due at once.
+    package static let recheckAfter: Duration = .seconds(30)
+
+    /// Like ``claim(_:by:)``, but compares only the text of payloads: the same content in another notation is a conflict.
+    func claimByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        if requests.isEmpty { return [] }
+        let rows = try await lockingJobs(
+            SQL.claim, [.int64(owner.worker), .int32(owner.epoch)] + Self.columns(requests))
+        var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
+        let positions = Self.positions(of: requests)
+        for row in rows {
+            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            guard let position = positions[identity] else { continue }
+            answers[position] = Self.reading { try Self.claimed(row, requests[position].job) }
+        }
+        let open = answers.indices.filter { answers[$0] == nil }
+        if !open.isEmpty {
+            for (position, answer) in try await classifyByPayloadText(open.map { requests[$0] }, by: owner).enumerated()
+            {
+                answers[open[position]] = answer
+            }
+        }
+        return answers.map { $0 ?? .again }
+    }
+
+    /// A row that cannot be read affects only its own job.
+    private static func reading(_ answer: () throws -> ClaimAnswer) -> ClaimAnswer {
+        do { return try answer() } catch { return .unreadable("\(error)") }
+    }
+
+    private static func claimed(_ row: PostgresRow, _ job: Job) throws -> ClaimAnswer {
+        let state = try row.get(6, as: String.self)
+        if state != JobState.running.rawValue {
+            return .ended(
+                JobResult(
+                    identity: job.identity, type: job.type.name, state: try JobState(final: state),
+                    attempt: Int(try row.get(2, as: Int32.self)),
+                    finishedAt: try row.get(9, as: PostgresTimestamp.self).iso8601, output: nil,
+                    error: try row.get(10)))
+        }
+        let remaining = try row.get(5, as: Int64?.self)
+        return .claimed(
+            Ownership(
+                token: try row.get(4), attempt: Int(try row.get(2, as: Int32.self)),
+                attemptsMax: Int(try row.get(3, as: Int32.self)),
+                remaining: remaining.map { .milliseconds($0) },
+                age: .milliseconds(try row.get(7, as: Int64.self)),
+                crashes: Int(try row.get(8, as: Int16.self))))
+    }
+
+    /// Like ``classify(_:by:)``, but compares only the text of payloads.
+    func classifyByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        if requests.isEmpty { return [] }
+        let rows = try await lockingJobs(
+            SQL.classify,
+            [
+                .int64(owner.worker), .int32(owner.epoch),
+                .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
+                .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
+                .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
+                .int64(Self.recheckAfter.milliseconds),
+            ])
+        let positions = Self.positions(of: requests)
+        var answers = [ClaimAnswer](repeating: .again, count: requests.count)
+        for row in rows {
+            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            guard let position = positions[identity] else { continue }
+            answers[position] = Self.reading {
+                switch try row.get(2, as: String.self) {
+                case "conflict": return .conflict(type: try row.get(3))
+                case "finished": return .finished(try Self.result(row, identity))
+                case "running", "waiting": return .parked
+                case "fenced": return .fenced
+                default: break
+                }
+                return .again
+            }
+        }
+        return answers
+    }
+
+    private static func result(_ row: PostgresRow, _ identity: JobIdentity) throws -> JobResult {
+        let state = try JobState(final: row.get(4))
+        return JobResult(
+            identity: identity, type: try row.get(3), state: state, attempt: Int(try row.get(5, as: Int32.self)),
+            finishedAt: try row.get(6, as: PostgresTimestamp.self).iso8601, output: try row.get(7),
+            error: state == .succeeded ? nil : try row.get(8))
+    }
+
+    /// Frees the keys of jobs that were discarded before any worker claimed them, by deleting these jobs. Leaves the others.
+    ///
+    /// - Returns: how many were deleted.
+    @discardableResult
+    func freeKeys(of identities: [JobIdentity]) async throws -> Int {
+        if identities.isEmpty { return 0 }
+        return Int(
+            try await pool.execute(
+                SQL.freeKeys, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
+            ).only().get(0, as: Int32.self))
+    }
+
+    private static func positions(of requests: [ClaimRequest]) -> [JobIdentity: Int] {
+        var positions: [JobIdentity: Int] = [:]
+        positions.reserveCapacity(requests.count)
+        for (index, request) in requests.enumerated() {
+            let previous = positions.updateValue(index, forKey: request.job.identity)
+            precondition(previous == nil, "the batch contains a job twice: \(request.job.identity)")
+        }
+        return positions
+    }
+
+    /// One array per column, as claim.sql and hold.sql expect them.
+    static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
+        [
+            .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
+            .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
+            .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
+            .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
+            .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.attemptsMax) }),
+            .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
+            .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
+        ]
+    }
+}
+
+extension JobState {
+    /// - Throws: ``UnknownState`` unless `name` is a final state.
+    init(final name: String) throws {
+        guard let state = JobState(rawValue: name), state.isFinal else { throw UnknownState(name: name) }
+        self = state
+    }
+}
+
+/// The database contains a state that this program does not know, because a newer program wrote it.
+package struct UnknownState: Error, Sendable, CustomStringConvertible {
+    package let name: String
+    package var description: String {
+        "the database contains the unknown state '\(name)'; this program is older than the schema: upgrade it"
+    }
+}

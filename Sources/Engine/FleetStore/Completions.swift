@@ -1,0 +1,183 @@
+import FleetModel
+import PostgresClient
+
+/// The end of one attempt. It is written only if the attempt's epoch and token still own the job.
+package struct Completion: Sendable {
+    package let identity: JobIdentity
+    package let owner: WorkerEpoch
+    package let token: Int64
+    package let attempt: Int
+    package let settlement: Settlement
+
+    package init(identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement) {
+        self.identity = identity
+        self.owner = owner
+        self.token = token
+        self.attempt = attempt
+        self.settlement = settlement
+    }
+}
+
+/// The result of a completion.
+package enum CompletionAnswer: Sendable, Equatable {
+    /// Written. `waiters` are repeats that also get the result; only a final state has any.
+    case settled(finishedAt: PostgresTimestamp?, attempt: Int, waiters: [Waiter])
+    /// The token no longer owns the job, so the outcome is ignored.
+    case fenced
+}
+
+/// A repeat that was parked.
+package struct Waiter: Sendable, Hashable {
+    package let identity: JobIdentity
+    /// Nil if there is no reply queue, and only the scheduled recheck must be deleted.
+    package let replyTo: String?
+    package let correlationID: String
+
+    package init(identity: JobIdentity, replyTo: String?, correlationID: String) {
+        self.identity = identity
+        self.replyTo = replyTo
+        self.correlationID = correlationID
+    }
+
+    package static func == (left: Waiter, right: Waiter) -> Bool {
+        left.identity == right.identity && left.replyTo.map(ExactText.init) == right.replyTo.map(ExactText.init)
+            && ExactText(left.correlationID) == ExactText(right.correlationID)
+    }
+
+    package func hash(into hasher: inout Hasher) {
+        hasher.combine(identity)
+        hasher.combine(ExactText(correlationID))
+    }
+}
+
+extension FleetStore {
+    /// Completes a batch in one round trip. A second one reads the completions back that matched no row, if there are any.
+    ///
+    /// - Returns: an answer for each, in the same order.
+    /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again: completions that the lost commit wrote are
+    ///   found by their tokens.
+    package func complete(_ completions: [Completion], worker: String) async throws -> [CompletionAnswer] {
+        if completions.isEmpty { return [] }
+        var positions = [JobIdentity: Int](minimumCapacity: completions.count)
+        for (index, completion) in completions.enumerated() { positions[completion.identity] = index }
+        precondition(positions.count == completions.count, "the batch contains a job twice")
+        let subsystems = PostgresValue.textArray(completions.map { $0.identity.subsystem })
+        let keys = PostgresValue.textArray(completions.map { $0.identity.key })
+
+        let results = try await lockingJobs([
+            (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
+            (SQL.waiters, [subsystems, keys]),
+        ])
+        var waiters: [JobIdentity: [Waiter]] = [:]
+        for row in results[1] {
+            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            waiters[identity, default: []].append(
+                Waiter(identity: identity, replyTo: try row.get(2), correlationID: try row.get(3)))
+        }
+
+        var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
+        var written = 0
+        func note(_ row: PostgresRow, attempt: Int32, finishedAt: PostgresTimestamp?) throws {
+            let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+            guard let position = positions[identity] else { return }
+            let isFinal = completions[position].settlement.state.isFinal
+            answers[position] = .settled(
+                finishedAt: finishedAt, attempt: Int(attempt), waiters: isFinal ? waiters[identity] ?? [] : [])
+            written += 1
+        }
+        for row in results[0] { try note(row, attempt: row.get(2), finishedAt: row.get(3)) }
+        if written < completions.count {
+            let open = zip(completions, answers).filter { $1 == .fenced }.map(\.0)
+            for row in try await readBack(open) {
+                // If the state is the one that we want to write, an earlier call wrote it and its answer was lost.
+                let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+                guard let position = positions[identity],
+                    completions[position].settlement.state.rawValue == (try row.get(2, as: String.self))
+                else { continue }
+                try note(row, attempt: row.get(3), finishedAt: row.get(4))
+            }
+        }
+        return answers
+    }
+
+    /// Frees jobs that do not run, but that this epoch may have claimed by a call whose answer was lost.
+    package func disown(_ identities: [JobIdentity], by owner: WorkerEpoch) async throws {
+        try await disown(claims(of: identities, by: owner))
+    }
+
+    /// The claims that an epoch has on these jobs.
+    package func claims(of identities: [JobIdentity], by owner: WorkerEpoch) async throws -> [ClaimID] {
+        let named: [PostgresValue] = [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
+        return try await pool.execute(SQL.owned, owner.values + named).map(ClaimID.init)
+    }
+
+    /// The write names tokens, because it can reach the database late, after this epoch has claimed and started the jobs again.
+    package func disown(_ claims: [ClaimID]) async throws {
+        if claims.isEmpty { return }
+        try await pool.execute(SQL.disown, claims.values)
+    }
+
+    /// Deletes waiters that got their result.
+    package func answered(_ waiters: [Waiter]) async throws {
+        if waiters.isEmpty { return }
+        _ = try await pool.execute(
+            SQL.answered,
+            [
+                .textArray(waiters.map { $0.identity.subsystem }), .textArray(waiters.map { $0.identity.key }),
+                .textArray(waiters.map { $0.replyTo }), .textArray(waiters.map { $0.correlationID }),
+            ])
+    }
+
+    /// The waiters of jobs that have ended.
+    package func waiters(of identities: [JobIdentity]) async throws -> [Waiter] {
+        if identities.isEmpty { return [] }
+        let rows = try await pool.execute(
+            SQL.waiters,
+            [.textArray(identities.map { $0.subsystem }), .textArray(identities.map { $0.key })])
+        return try rows.map { row in
+            Waiter(
+                identity: JobIdentity(subsystem: try row.get(0), key: try row.get(1)), replyTo: try row.get(2),
+                correlationID: try row.get(3))
+        }
+    }
+
+    private func readBack(_ completions: [Completion]) async throws -> PostgresRows {
+        try await pool.execute(
+            SQL.readBack,
+            [
+                .textArray(completions.map { $0.identity.subsystem }), .textArray(completions.map { $0.identity.key }),
+                .int64Array(completions.map { $0.token }), .int64Array(completions.map { $0.owner.worker }),
+                .int32Array(completions.map { $0.owner.epoch }),
+            ])
+    }
+
+    static func completeArguments(
+        _ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue, _ worker: String
+    ) -> [PostgresValue] {
+        var outputs: [String?] = []
+        var errors: [String?] = []
+        var delays: [Int64?] = []
+        var spends: [Bool?] = []
+        for completion in completions {
+            var (output, failure, delay, spent) = (String?.none, JobFailure?.none, Int64?.none, true)
+            switch completion.settlement {
+            case .succeed(let value): output = value
+            case .retry(let error, let pause, let spendsAttempt):
+                (failure, delay, spent) = (error, pause.milliseconds, spendsAttempt)
+            case .snooze(let pause): (delay, spent) = (pause.milliseconds, false)
+            case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
+            case .handBack: spent = false
+            }
+            outputs.append(output)
+            errors.append(failure?.document(attempt: completion.attempt, worker: worker))
+            delays.append(delay)
+            spends.append(spent)
+        }
+        return [
+            subsystems, keys, .int64Array(completions.map { $0.token }),
+            .textArray(completions.map { $0.settlement.state.rawValue }), .textArray(outputs), .textArray(errors),
+            .int64Array(delays), .boolArray(spends), .int64Array(completions.map { $0.owner.worker }),
+            .int32Array(completions.map { $0.owner.epoch }),
+        ]
+    }
+}

@@ -1,0 +1,72 @@
+import CoreMetrics
+import FleetObservability
+import PostgresClient
+import Synchronization
+
+/// Health and metrics of a process's database pool.
+package final class DatabaseRecord: Sendable {
+    private struct State {
+        var failures = 0
+        var lastSuccess: ContinuousClock.Instant?
+    }
+
+    private let state = Mutex(State())
+
+    package init() {}
+
+    /// For the pool's `onAnswer`.
+    ///
+    /// - Parameter timer: where the time is recorded.
+    package func note(_ duration: Duration, _ error: PostgresError?, _ timer: CoreMetrics.Timer) {
+        timer.took(duration)
+        state.withLock { state in
+            switch error?.kind {
+            // An error from the server is an answer too.
+            case nil, .server, .decoding: state.lastSuccess = .now
+            case .cancelled: break
+            default: state.failures += 1
+            }
+        }
+    }
+
+    /// Checks that the database answers, and reports the state of the pool.
+    package func health(_ pool: PostgresPool) async -> ComponentHealth {
+        var health = ComponentHealth(.pass)
+        do {
+            try await pool.execute(Self.ping)
+        } catch {
+            health.worsen(
+                .fail, "the database does not answer: \(error); check that it is running, and check database.url")
+        }
+        let status = pool.status
+        health.facts["connections"] = .number(Double(status.connected))
+        health.facts["connections_busy"] = .number(Double(status.busy))
+        health.facts["waiting"] = .number(Double(status.waiting))
+        health.lastSuccess = state.withLock { $0.lastSuccess }
+        return health
+    }
+
+    private static let ping = PostgresStatement(name: "gaia-ping", sql: "select 1")
+
+    /// For `MetricsRegistry.collect(_:)`.
+    ///
+    /// - Parameter part: the owner of the pool, such as `worker`.
+    package func samples(_ pool: PostgresPool, part: String) -> [MetricSample] {
+        let status = pool.status
+        return [
+            MetricSample(
+                "gaia_database_connections", .gauge, help: "Connections of the pool, by state.",
+                [("part", part), ("state", "busy")], value: Double(status.busy)),
+            MetricSample(
+                "gaia_database_connections", .gauge, help: "Connections of the pool, by state.",
+                [("part", part), ("state", "idle")], value: Double(max(0, status.connected - status.busy))),
+            MetricSample(
+                "gaia_database_waiting", .gauge, help: "Calls that wait for a connection of the pool.",
+                [("part", part)], value: Double(status.waiting)),
+            MetricSample(
+                "gaia_database_failures_total", .counter,
+                help: "Calls without an answer: the database was unreachable or too slow.",
+                [("part", part)], value: Double(state.withLock { $0.failures })),
+        ]
+    }
+}

@@ -1,0 +1,123 @@
+import FleetModel
+import PostgresClient
+
+/// What the database knows about the state of a job, for `gaia job explain`.
+package struct JobDiagnostics: Sendable {
+    package struct Owner: Sendable {
+        package let name: String
+        /// Whether its epoch still owns the job.
+        package let isOwner: Bool
+        /// Whether its process is connected to the database.
+        package let isConnected: Bool
+        /// What it has asked a person, while it waits for the answer.
+        package let question: String?
+    }
+    package struct Lock: Sendable {
+        package let name: String
+        /// Nil if the lock has just been released.
+        package let holder: String?
+        package let worker: String?
+    }
+
+    package let state: JobState
+    package let type: String
+    package let attempt, attemptsMax: Int
+    package let claimedAt, finishedAt, notBefore: String?
+    /// The time until it can run. Nil if it does not wait for a time.
+    package let wait: Duration?
+    /// Whether it waits for other jobs.
+    package let waitsForJobs: Bool
+    package let deadlineAt: String?
+    package let isLate: Bool
+    package let crashes: Int
+    package let isUrgent, isRepeatable: Bool
+    /// When its message was last expected to exist, and whether a comparison with its queue has shown that it is lost since.
+    package let messageSeenAt: String?
+    package let isMessageLost: Bool
+    package let owner: Owner?
+    /// Why the dispatcher will publish it: `scheduled`, `retry`, `recheck`, `answer` or `held`.
+    package let scheduledReason: String?
+    package let isDue: Bool
+    package let cancelRequest: (reason: String, at: String)?
+    package let pause: PauseRecord?
+    package let awaitedLock: Lock?
+    /// Names, separated by commas.
+    package let heldLocks: String?
+    package let progress: (fraction: String, note: String?)?
+    /// Repeats that wait for its result.
+    package let waiters: Int
+}
+
+/// What an offered job waits for.
+package enum OfferWait: Sendable {
+    /// No live worker can take it.
+    case stuck(reason: String)
+    /// A running task uses some of its paths.
+    case paths(task: String, session: String)
+    /// For now, only the sessions that prefer its lesson can take it.
+    case reserved(lesson: String)
+    /// It needs a worker without other jobs, and there is none.
+    case idleWorker
+    /// This many workers with a free slot can claim it.
+    case claim(freeWorkers: Int)
+}
+
+extension FleetStore {
+    /// Nil if the job is not offered to pull workers.
+    package func offerWait(of identity: JobIdentity, affinityWait: Duration) async throws -> OfferWait? {
+        let rows = try await pool.execute(
+            SQL.explainOffer, [.text(identity.subsystem), .text(identity.key), .int64(affinityWait.milliseconds)])
+        guard let row = rows.first else { return nil }
+        func text(_ column: String) throws -> String? { try row.get(column) }
+        if let reason = try text("stuck") { return .stuck(reason: reason) }
+        if let task = try text("path_task") { return .paths(task: task, session: try row.get("path_session")) }
+        let free: Int = try row.get("free")
+        if free == 0, try row.get("alone", as: Bool.self) { return .idleWorker }
+        return try text("reserved_for").map { .reserved(lesson: $0) } ?? .claim(freeWorkers: free)
+    }
+
+    /// Nil if there is no such job.
+    package func diagnostics(of identity: JobIdentity) async throws -> JobDiagnostics? {
+        let rows = try await pool.execute(
+            SQL.explain, [.text(identity.subsystem), .text(identity.key), .int32(Self.livenessLockClass)])
+        guard let row = rows.first else { return nil }
+        func time(_ column: String) throws -> String? {
+            try row.get(column, as: PostgresTimestamp?.self)?.iso8601
+        }
+        func text(_ column: String) throws -> String? { try row.get(column) }
+        let name: String = try row.get("state")
+        guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+        var owner: JobDiagnostics.Owner?
+        if let name = try text("worker") {
+            owner = JobDiagnostics.Owner(
+                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"),
+                question: try text("question"))
+        }
+        var pause: PauseRecord?
+        if let scope = try text("pause"), let since = try time("paused_at") {
+            pause = PauseRecord(scope: scope, reason: try text("pause_reason") ?? "", since: since)
+        }
+        var lock: JobDiagnostics.Lock?
+        if let name = try text("lock_awaited") {
+            lock = JobDiagnostics.Lock(name: name, holder: try text("lock_holder"), worker: try text("lock_worker"))
+        }
+        var cancelRequest: (reason: String, at: String)?
+        if let reason = try text("cancel_reason"), let at = try time("cancel_requested_at") {
+            cancelRequest = (reason, at)
+        }
+        return JobDiagnostics(
+            state: state, type: try row.get("type"), attempt: Int(try row.get("attempt", as: Int32.self)),
+            attemptsMax: Int(try row.get("attempts_max", as: Int32.self)), claimedAt: try time("claimed_at"),
+            finishedAt: try time("finished_at"), notBefore: try time("not_before"),
+            wait: try row.get("wait_ms", as: Int64?.self).map { .milliseconds($0) },
+            waitsForJobs: try row.get("waits_for_jobs", as: Bool?.self) ?? false,
+            deadlineAt: try time("deadline_at"), isLate: try row.get("is_late", as: Bool?.self) ?? false,
+            crashes: Int(try row.get("crashes", as: Int16.self)), isUrgent: try row.get("urgent"),
+            isRepeatable: try row.get("repeatable"), messageSeenAt: try time("message_seen_at"),
+            isMessageLost: try row.get("is_lost", as: Bool?.self) ?? false, owner: owner,
+            scheduledReason: try text("scheduled_reason"), isDue: try row.get("is_due", as: Bool?.self) ?? false,
+            cancelRequest: cancelRequest, pause: pause, awaitedLock: lock, heldLocks: try text("locks_held"),
+            progress: try text("fraction").map { ($0, try text("note")) },
+            waiters: Int(try row.get("waiters", as: Int64.self)))
+    }
+}

@@ -1,0 +1,112 @@
+import PostgresClient
+
+/// The state of the fleet for `gaia top`, which reads it every second.
+package struct FleetOverview: Sendable, Equatable {
+    package struct Leader: Sendable, Equatable {
+        package let name: String
+        package let term: Int64
+        package let sinceSeconds: Double
+
+        package init(name: String, term: Int64, sinceSeconds: Double) {
+            (self.name, self.term, self.sinceSeconds) = (name, term, sinceSeconds)
+        }
+    }
+
+    /// A subsystem that pull workers serve.
+    package struct Pulled: Sendable, Equatable, Encodable {
+        /// Jobs that wait in `gaia.offer`, jobs that run, and live pull workers.
+        package let offered, running, workers: Int
+        /// The age of the oldest offer; 0 if there is none.
+        package let oldestSeconds: Double
+
+        package init(offered: Int, running: Int, workers: Int, oldestSeconds: Double) {
+            (self.offered, self.running, self.workers, self.oldestSeconds) = (offered, running, workers, oldestSeconds)
+        }
+
+        enum CodingKeys: String, CodingKey {
+            case offered, running, workers
+            case oldestSeconds = "oldest_s"
+        }
+    }
+
+    /// Younger offers do not count as stuck, because their workers may be starting.
+    package static let stuckAfter: Duration = .seconds(10)
+
+    /// Counts stop here: this value means this many or more.
+    package static let countMax = 10_000
+
+    /// Nil if nobody holds the leader's lock.
+    package var leader: Leader?
+    /// Rows of `gaia.scheduled_job`, how many of them are due, for how long the oldest has been due, and how many are held
+    /// because their type is paused.
+    package var scheduledJobs = 0
+    package var overdue = 0
+    package var overdueSeconds = 0.0
+    package var held = 0
+    /// Discarded jobs that are still listed.
+    package var discardedJobs = 0
+    /// Jobs whose upstream job has failed, and one of them as `SUBSYSTEM/KEY`.
+    package var blockedJobs = 0
+    package var blockedJob: String?
+    /// Live workers, including pull workers.
+    package var workers = 0
+    /// By subsystem.
+    package var pulled: [String: Pulled] = [:]
+    /// Offers that have waited for ``stuckAfter``, and that no live worker can take.
+    package var stuck: [StuckOffers] = []
+    /// Schedules that raise an alarm.
+    package var schedules: [CronProblem] = []
+    /// Sessions in this database, and the limit of the whole server.
+    package var sessions = 0
+    package var sessionsMax = 0
+    /// A standby does not see the locks of the primary, and its data can be old. So it cannot tell which processes run.
+    package var isStandby = false
+    /// Whether the server or the database makes all sessions read-only.
+    package var isReadOnly = false
+    /// The failover, restore or crash of the last day that can have lost the most.
+    package var timelineChange: TimelineChange?
+    /// Jobs that were recently found without a message, and published again.
+    package var lostMessages = 0
+
+    package init() {}
+}
+
+extension FleetStore {
+    /// Takes the same time however many jobs there are.
+    package func overview() async throws -> FleetOverview {
+        let row = try await pool.execute(
+            SQL.overview, [.int32(Self.leaderLockClass), .int64(Int64(FleetOverview.countMax))]
+        ).only()
+        func number(_ column: String) throws -> Int { Int(try row.get(column, as: Int64.self)) }
+        var overview = FleetOverview()
+        if try row.get("leads", as: Bool.self), let name = try row.get("name", as: String?.self) {
+            overview.leader = .init(
+                name: name, term: try row.get("term"), sinceSeconds: try row.get("since_seconds"))
+        }
+        (overview.scheduledJobs, overview.overdue) = (try number("scheduled_jobs"), try number("overdue"))
+        (overview.overdueSeconds, overview.held) = (try row.get("overdue_seconds"), try number("held"))
+        (overview.discardedJobs, overview.workers) = (try number("discarded_jobs"), try number("workers"))
+        (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
+        (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
+        (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
+        overview.timelineChange = try TimelineChange(row)
+        overview.lostMessages = try await queueRecords().map(\.lostJobs).reduce(0, +)
+        for row in try await pool.execute(SQL.pullOverview, [.int64(Int64(FleetOverview.countMax))]) {
+            overview.pulled[try row.get("name", as: String.self)] = try FleetOverview.Pulled(
+                offered: row.get("offered"), running: row.get("running"), workers: row.get("workers"),
+                oldestSeconds: row.get("oldest_seconds"))
+        }
+        if overview.pulled.values.contains(where: { $0.offered > 0 }) {
+            overview.stuck = try await stuckOffers(countMax: FleetOverview.countMax).filter {
+                $0.oldest >= FleetOverview.stuckAfter
+            }
+        }
+        overview.schedules = try await scheduleProblems()
+        return overview
+    }
+
+    /// Asks every worker to report within a second, instead of with its next heartbeat.
+    package func askForReports() async throws {
+        _ = try await pool.execute(SQL.askReports, [.text(Self.reportChannel)])
+    }
+}

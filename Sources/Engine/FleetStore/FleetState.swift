@@ -1,0 +1,58 @@
+import PostgresClient
+
+/// The state of the fleet, for its metrics.
+package struct FleetState: Sendable, Equatable {
+    /// Rows of `gaia.scheduled_job`: delayed jobs, retries, and jobs to publish again.
+    package let scheduledJobs: Int
+    /// How many of them are due, for how long the oldest has been due, and how many are held because their type is paused.
+    package let overdue: Int
+    package let overdueSeconds: Double
+    package let held: Int
+    /// Discarded jobs that are still listed.
+    package let discardedJobs: Int
+    /// Jobs that wait for other jobs, and how many of them are blocked.
+    package let waitingJobs, blockedJobs: Int
+    /// Live workers, including pull workers, and how many processes of the fleet are late to renew their lease.
+    package let workers: Int
+    package let workersLate: Int
+    package let pullWorkers: Int
+    /// Jobs that wait for a pull worker, the age of the oldest, and the age of the oldest that no live worker can take.
+    package let offers: Int
+    package let offerSeconds, stuckOfferSeconds: Double
+    package let schedules: Int
+    /// How long the most overdue schedule has been due.
+    package let scheduleLateSeconds: Double
+    /// Schedules that have just skipped a tick, have waited for an hour, or are invalid.
+    package let schedulesSkipping: Int
+    /// Sessions in this database, and the limit of the whole server.
+    package let sessions: Int
+    package let sessionsMax: Int
+    /// The age of the oldest transaction that this role can see.
+    package let transactionSeconds: Double
+    /// Transaction ids used since the oldest frozen one. At two billion the server stops.
+    package let transactionIDs: Int
+    /// The table of jobs with its indexes.
+    package let ledgerBytes: Int
+    /// Failovers and restores of the database in the last day.
+    package let timelineChanges: Int
+}
+
+extension FleetStore {
+    package func fleetState() async throws -> FleetState {
+        let row = try await pool.execute(SQL.fleetState).only()
+        func number(_ column: String) throws -> Int { Int(try row.get(column, as: Int64.self)) }
+        return FleetState(
+            scheduledJobs: try number("scheduled_jobs"), overdue: try number("overdue"),
+            overdueSeconds: try row.get("overdue_seconds"), held: try number("held"),
+            discardedJobs: try number("discarded_jobs"),
+            waitingJobs: try number("waiting_jobs"), blockedJobs: try number("blocked_jobs"),
+            workers: try number("workers"), workersLate: try number("workers_late"),
+            pullWorkers: try number("pull_workers"), offers: try number("offers"),
+            offerSeconds: try row.get("offer_seconds"), stuckOfferSeconds: try row.get("stuck_offer_seconds"),
+            schedules: try number("schedules"), scheduleLateSeconds: try row.get("schedule_late_seconds"),
+            schedulesSkipping: try number("schedules_skipping"),
+            sessions: try number("sessions"), sessionsMax: try number("sessions_max"),
+            transactionSeconds: try row.get("transaction_seconds"), transactionIDs: try number("transaction_ids"),
+            ledgerBytes: try number("ledger_bytes"), timelineChanges: try number("timeline_changes"))
+    }
+}

@@ -1,0 +1,166 @@
+import FleetModel
+import FoundationEssentials
+import PostgresClient
+
+/// A job, for `gaia job show`.
+package struct JobRecord: Sendable {
+    package let identity: JobIdentity
+    package let type: String
+    package let state: String
+    package let attempt: Int
+    package let attemptsMax: Int
+    package let token: Int64
+    package let worker: String?
+    package let payload: String
+    package let replyTo: String?
+    package let correlationID: String?
+    package let subject: String?
+    package let producer: String?
+    package let createdAt: String
+    package let notBefore: String?
+    package let deadlineAt: String?
+    package let claimedAt: String?
+    package let finishedAt: String?
+    package let output: String?
+    /// JSON text: an array of errors, oldest first.
+    package let errors: String
+    /// JSON text: the progress that the handler last reported, and when.
+    package let progress: String?
+    /// How many workers died while they ran it.
+    package let crashes: Int
+    /// The producer's own backoff.
+    package let backoff: String?
+    package let isUrgent: Bool
+    package let traceparent: String?
+    /// `waiting` or `blocked` if the job waits for other jobs. Its state is then `scheduled`.
+    package let wait: String?
+}
+
+/// A worker, for `gaia status`.
+package struct WorkerRecord: Sendable {
+    package let id: Int64
+    package let name: String
+    package let host: String
+    package let processID: Int32
+    package let version: String
+    package let state: String
+    package let subsystems: [String]
+    package let slots: Int
+    package let busy: Int
+    package let epoch: Int32
+    /// The time until its lease ends. Negative if it has ended.
+    package let leaseMilliseconds: Int64
+    /// The full length of its lease.
+    package let leaseWholeMilliseconds: Int64
+    /// When its process started, when it last renewed its lease and reported, and when this was read: seconds since 1970 by the
+    /// database's clock.
+    package let started, reported, now: Double
+    /// How many seconds ago it was found dead. Nil if it is alive or has drained.
+    package let lostSeconds: Double?
+    /// By subsystem, sorted by name.
+    package let load: [WorkerLoad.Subsystem]
+    package let mode: WorkerMode
+    /// For a live pull worker: `ready`, `busy`, `waiting` (for a person) or `draining`.
+    package let pullStatus: String?
+
+    package init(
+        id: Int64, name: String, host: String, processID: Int32, version: String, state: String, subsystems: [String],
+        slots: Int, busy: Int, epoch: Int32, leaseMilliseconds: Int64, leaseWholeMilliseconds: Int64, started: Double,
+        reported: Double, now: Double, lostSeconds: Double? = nil, load: [WorkerLoad.Subsystem],
+        mode: WorkerMode = .push, pullStatus: String? = nil
+    ) {
+        (self.id, self.name, self.host, self.processID, self.version) = (id, name, host, processID, version)
+        (self.state, self.subsystems, self.slots, self.busy, self.epoch) = (state, subsystems, slots, busy, epoch)
+        (self.leaseMilliseconds, self.leaseWholeMilliseconds) = (leaseMilliseconds, leaseWholeMilliseconds)
+        (self.started, self.reported, self.now) = (started, reported, now)
+        (self.lostSeconds, self.load, self.mode, self.pullStatus) = (lostSeconds, load, mode, pullStatus)
+    }
+}
+
+/// The leading dispatcher, and the number of scheduled jobs.
+package struct LeaderRecord: Sendable {
+    package let term: Int64
+    package let name: String
+    package let since: String
+    /// Whether a dispatcher holds the leader's lock now.
+    package let leads: Bool
+    package let scheduledJobs: Int
+    package let overdue: Int
+}
+
+extension FleetStore {
+    /// Jobs with this key in one subsystem, or in all if `subsystem` is nil (several subsystems can use the same key).
+    package func job(_ key: String, subsystem: String?) async throws -> [JobRecord] {
+        let rows = try await pool.execute(SQL.jobShow, [subsystem.map { .text($0) } ?? .null, .text(key)])
+        func time(_ row: PostgresRow, _ column: String) throws -> String? {
+            try row.get(column, as: PostgresTimestamp?.self)?.iso8601
+        }
+        return try rows.map { row in
+            let worker = try row.get("worker", as: Int64?.self)
+            let workerName = try row.get("worker_name", as: String?.self)
+            return JobRecord(
+                identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
+                type: try row.get("type"), state: try row.get("state"),
+                attempt: Int(try row.get("attempt", as: Int32.self)),
+                attemptsMax: Int(try row.get("attempts_max", as: Int32.self)), token: try row.get("token"),
+                worker: workerName ?? worker.map { "#\($0)" }, payload: try row.get("payload"),
+                replyTo: try row.get("reply_to"), correlationID: try row.get("correlation_id"),
+                subject: try row.get("subject"), producer: try row.get("producer"),
+                createdAt: try row.get("created_at", as: PostgresTimestamp.self).iso8601,
+                notBefore: try time(row, "not_before"), deadlineAt: try time(row, "deadline_at"),
+                claimedAt: try time(row, "claimed_at"), finishedAt: try time(row, "finished_at"),
+                output: try row.get("output"), errors: try row.get("errors"),
+                progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
+                backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
+                traceparent: try row.get("traceparent"), wait: try row.get("wait"))
+        }
+    }
+
+    /// Jobs by subsystem and state.
+    package func jobCounts() async throws -> [(subsystem: String, state: String, jobs: Int)] {
+        try await pool.execute(SQL.statusJobs).map { row in
+            (try row.get(0), try row.get(1), Int(try row.get(2, as: Int64.self)))
+        }
+    }
+
+    /// Jobs of one subsystem by state, and how many retries they took.
+    package func counts(subsystem: String) async throws -> [JobState: (jobs: Int, retries: Int)] {
+        var counts: [JobState: (jobs: Int, retries: Int)] = [:]
+        for row in try await pool.execute(SQL.counts, [.text(subsystem)]) {
+            let name: String = try row.get(0)
+            guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+            counts[state] = (Int(try row.get(1, as: Int64.self)), Int(try row.get(2, as: Int64.self)))
+        }
+        return counts
+    }
+
+    /// The most workers that ``workers()`` returns.
+    package static let workersMax = 1_000
+
+    /// The workers that hold a lease, then those whose lease ended in the last hour. At most ``workersMax``.
+    package func workers() async throws -> [WorkerRecord] {
+        return try await pool.execute(SQL.statusWorkers, [.int64(Int64(Self.workersMax))]).map { row in
+            WorkerRecord(
+                id: try row.get("id"), name: try row.get("name"), host: try row.get("host"),
+                processID: try row.get("process_id"), version: try row.get("version"), state: try row.get("state"),
+                subsystems: try row.get("subsystems"), slots: Int(try row.get("slots", as: Int32.self)),
+                busy: Int(try row.get("busy", as: Int32.self)), epoch: try row.get("epoch"),
+                leaseMilliseconds: try row.get("lease_ms"), leaseWholeMilliseconds: try row.get("lease_whole_ms"),
+                started: try row.get("started"), reported: try row.get("reported"), now: try row.get("now"),
+                lostSeconds: try row.get("lost_seconds"),
+                load: try WorkerLoad.subsystems(row.get("load")),
+                mode: WorkerMode(rawValue: try row.get("mode")) ?? .push, pullStatus: try row.get("pull_status"))
+        }
+    }
+
+    /// Nil if there was never a leader.
+    package func leader() async throws -> LeaderRecord? {
+        try await pool.execute(SQL.statusLeader, [.int32(Self.leaderLockClass)]).first.map { row in
+            LeaderRecord(
+                term: try row.get("term"), name: try row.get("name"),
+                since: try row.get("since", as: PostgresTimestamp.self).iso8601, leads: try row.get("leads"),
+                scheduledJobs: Int(try row.get("scheduled_jobs", as: Int64.self)),
+                overdue: Int(try row.get("overdue", as: Int64.self)))
+        }
+    }
+}

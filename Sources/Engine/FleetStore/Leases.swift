@@ -1,0 +1,325 @@
+import FleetModel
+import FoundationEssentials
+import PostgresClient
+
+/// What a worker reports when it registers.
+package struct WorkerRegistration: Sendable {
+    package let name: String
+    package let host: String
+    package let processID: Int32
+    package let subsystems: [String]
+    package let slots: Int
+    package let mode: WorkerMode
+    /// The operator's name for the program that it runs.
+    package let release: String?
+    /// A JSON object: the name of each type that it has a handler for, with its schema as a string.
+    let types: String
+
+    package init(
+        name: String, host: String, processID: Int32, subsystems: [String], slots: Int, mode: WorkerMode = .push,
+        release: String? = nil, definitions: [JobDefinition] = []
+    ) {
+        self.release = release
+        var schemas: [String: JSONValue] = [:]
+        for definition in definitions { schemas[definition.type.name] = .string(JobTypeRecord(definition).schema) }
+        types = JSONValue.object(schemas).text()
+        self.name = name
+        self.host = host
+        self.processID = processID
+        self.subsystems = subsystems
+        self.slots = slots
+        self.mode = mode
+    }
+
+    fileprivate var releaseValue: PostgresValue { release.map { .text($0) } ?? .null }
+}
+
+/// How a worker gets its jobs.
+package enum WorkerMode: String, Sendable, Codable {
+    /// The broker delivers them.
+    case push
+    /// It claims them over HTTP.
+    case pull
+    /// It runs none. It is the part of `gaia web` that moves jobs from the broker to `gaia.offer`, and publishes their results.
+    case intake
+}
+
+/// What a worker is doing. It reports this when it renews its lease.
+package struct WorkerLoad: Sendable {
+    package struct Subsystem: Sendable, Equatable {
+        package let name: String
+        /// Running jobs, slots, and delivered jobs that wait for a slot.
+        package let busy, slots, waiting: Int
+        /// Problems of the subsystem's resources, as text. The number and the length are limited.
+        package let notices: [String]
+        /// The subsystem's resources, such as open tabs, as text. Limited to the same length.
+        package let holdings: String?
+        /// What it has done so far. Nil if the worker's release does not report it.
+        package let counters: SubsystemCounters?
+        /// For how long the worker has had jobs and free slots but claimed none. Nil if it claims jobs.
+        package let stalledSeconds: Int?
+
+        static let noticesMax = 10
+        static let noticeCharactersMax = 200
+
+        package init(
+            name: String, busy: Int, slots: Int, waiting: Int, notices: [String] = [], holdings: String? = nil,
+            counters: SubsystemCounters? = nil, stalledSeconds: Int? = nil
+        ) {
+            (self.name, self.busy, self.slots, self.waiting) = (name, busy, slots, waiting)
+            self.notices = notices.prefix(Self.noticesMax).map { String($0.prefix(Self.noticeCharactersMax)) }
+            self.holdings = holdings.map { String($0.prefix(Self.noticeCharactersMax)) }
+            self.counters = counters
+            self.stalledSeconds = stalledSeconds
+        }
+    }
+
+    /// The number of jobs that it owns.
+    package let busy: Int
+    package let subsystems: [Subsystem]
+
+    package init(busy: Int, subsystems: [Subsystem] = []) { (self.busy, self.subsystems) = (busy, subsystems) }
+
+    /// A subsystem as it is stored. Workers of different releases can run together, so every field can be missing.
+    private struct Reported: Codable {
+        var busy: Int?
+        var slots: Int?
+        var waiting: Int?
+        var notices: [String]?
+        var holdings: String?
+        var counters: SubsystemCounters?
+        var stalledSeconds: Int?
+
+        enum CodingKeys: String, CodingKey {
+            case busy, slots, waiting, notices, holdings
+            case counters
+            case stalledSeconds = "stalled_s"
+        }
+    }
+
+    /// `{"api": {"busy": 3, "slots": 20, "waiting": 0, "notices": [], "counters": {…}}}`
+    var document: String {
+        get throws {
+            let reported = Dictionary(
+                subsystems.map {
+                    (
+                        $0.name,
+                        Reported(
+                            busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: $0.notices,
+                            holdings: $0.holdings, counters: $0.counters, stalledSeconds: $0.stalledSeconds)
+                    )
+                }, uniquingKeysWith: { $1 })
+            return String(decoding: try JSONEncoder().encode(reported), as: UTF8.self)
+        }
+    }
+
+    /// Reads a ``document``.
+    static func subsystems(_ document: String) throws -> [Subsystem] {
+        try JSONDecoder().decode([String: Reported].self, from: Data(document.utf8)).sorted { $0.key < $1.key }.map {
+            Subsystem(
+                name: $0.key, busy: $0.value.busy ?? 0, slots: $0.value.slots ?? 0, waiting: $0.value.waiting ?? 0,
+                notices: $0.value.notices ?? [], holdings: $0.value.holdings, counters: $0.value.counters,
+                stalledSeconds: $0.value.stalledSeconds)
+        }
+    }
+}
+
+/// What shows the leader whether a worker is alive.
+package struct WorkerLiveness: Sendable, Hashable {
+    package let owner: WorkerEpoch
+    package let name: String
+    /// When it last renewed its lease, by the database's clock. Compared only with earlier values of itself.
+    package let renewedAt: PostgresTimestamp
+    /// Whether it holds its liveness lock.
+    package let isHeld: Bool
+    /// The length of its lease.
+    package let lease: Duration
+    package let isPull: Bool
+
+    package init(
+        owner: WorkerEpoch, name: String, renewedAt: PostgresTimestamp, isHeld: Bool, lease: Duration,
+        isPull: Bool = false
+    ) {
+        (self.owner, self.name, self.renewedAt, self.isHeld, self.lease) = (owner, name, renewedAt, isHeld, lease)
+        self.isPull = isPull
+    }
+}
+
+extension FleetStore {
+    /// The default length of a lease.
+    package static let leaseDefault: Duration = .seconds(30)
+
+    /// - Throws: ``PullRefusal`` if pull workers serve one of its subsystems.
+    package func register(_ registration: WorkerRegistration, lease: Duration) async throws -> WorkerEpoch {
+        let values: [PostgresValue] = [
+            .text(registration.name), .text(registration.host), .int32(registration.processID),
+            .text(FleetModel.version),
+            .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
+            .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+        ]
+        let row = try await refusable([(SQL.registerWorker, values)])[0].only()
+        return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
+    }
+
+    /// - Returns: false if the epoch has ended. Then the worker no longer owns the jobs that it claimed in it.
+    package func renew(_ owner: WorkerEpoch, lease: Duration, load: WorkerLoad, draining: Bool) async throws -> Bool {
+        let rows = try await pool.execute(
+            SQL.renewWorker,
+            [
+                .int64(owner.worker), .int32(owner.epoch), .int64(lease.milliseconds), .int32(Int32(load.busy)),
+                .text(draining ? "draining" : "live"), .text(try load.document),
+            ])
+        return !rows.isEmpty
+    }
+
+    /// Adds the row of a worker again if it is missing, so that the worker can begin another epoch.
+    package func restoreWorker(_ registration: WorkerRegistration, as last: WorkerEpoch) async throws {
+        try await pool.execute(
+            SQL.restoreWorker,
+            [
+                .int64(last.worker), .int32(last.epoch), .text(registration.name), .text(registration.host),
+                .int32(registration.processID),
+                .text(FleetModel.version), .textArray(registration.subsystems), .int32(Int32(registration.slots)),
+                .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+            ])
+    }
+
+    package func beginEpoch(worker: Int64, lease: Duration) async throws -> WorkerEpoch {
+        let rows = try await pool.execute(SQL.beginEpoch, [.int64(worker), .int64(lease.milliseconds)])
+        return WorkerEpoch(worker: worker, epoch: try rows.only().get(0))
+    }
+
+    /// Ends the lease after a drain.
+    package func release(_ owner: WorkerEpoch) async throws {
+        _ = try await pool.execute(SQL.releaseWorker, [.int64(owner.worker), .int32(owner.epoch)])
+    }
+
+    /// Takes the worker's liveness lock. The session must be used for nothing else.
+    ///
+    /// - Returns: false if another session still holds it: an old connection of this worker that the server has not closed yet.
+    package static func holdLiveness(of worker: Int64, on session: PostgresSession) async throws -> Bool {
+        let rows = try await session.execute(
+            SQL.holdLiveness, [.int32(livenessLockClass), .int32(Int32(truncatingIfNeeded: worker))])
+        return try rows.only().get(0)
+    }
+
+    /// The liveness of all workers whose epoch has not ended.
+    package func workerLiveness() async throws -> [WorkerLiveness] {
+        try await pool.execute(SQL.workerLiveness, [.int32(Self.livenessLockClass)]).map { row in
+            WorkerLiveness(
+                owner: WorkerEpoch(worker: try row.get(0), epoch: try row.get(1)), name: try row.get(2),
+                renewedAt: try row.get(3), isHeld: try row.get(4), lease: .milliseconds(try row.get(5, as: Int64.self)),
+                isPull: try row.get(6))
+        }
+    }
+
+    /// Ends the epoch of a worker that is gone. Its jobs can then be claimed by others.
+    ///
+    /// - Parameter renewal: its last renewal, if that is too old. Nil if the reason is that nobody holds its liveness lock.
+    /// - Returns: false if the worker has renewed its lease meanwhile, or if another dispatcher leads.
+    package func endEpoch(
+        of owner: WorkerEpoch, since renewal: PostgresTimestamp? = nil, term: Int64
+    ) async throws -> Bool {
+        let rows = try await pool.execute(
+            SQL.endEpoch,
+            [
+                .int64(owner.worker), .int32(owner.epoch), .int32(Self.livenessLockClass), .int64(term),
+                renewal.map { .timestamp($0) } ?? .null,
+            ])
+        return !rows.isEmpty
+    }
+
+    /// Makes parked deliveries due if the epoch that runs their job has ended.
+    ///
+    /// - Returns: how many became due.
+    package func releaseOrphans(term: Int64) async throws -> Int {
+        try await pool.execute(SQL.orphaned, [.int64(term)]).count
+    }
+
+    /// Tries to take the leader's lock. The server releases it when the session ends.
+    package static func takeLeadership(on session: PostgresSession) async throws -> Bool {
+        try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).only().get(0)
+    }
+
+    /// Shows the leader whether this follower is connected to the broker. Call it only when that changes.
+    package static func setReady(_ isReady: Bool, on session: PostgresSession) async throws {
+        _ = try await session.execute(SQL.followerReady, [.int32(leaderLockClass), .bool(isReady)])
+    }
+
+    /// Whether a follower is connected to the broker.
+    package static func isFollowerReady(on session: PostgresSession) async throws -> Bool {
+        try await !session.execute(SQL.followers, [.int32(leaderLockClass), .bool(false)]).isEmpty
+    }
+
+    /// Ends the sessions of the followers that claim to be connected to the broker.
+    package static func dismissReadyFollowers(on session: PostgresSession) async throws {
+        _ = try await session.execute(SQL.followers, [.int32(leaderLockClass), .bool(true)])
+    }
+
+    package func isFollowerReady() async throws -> Bool {
+        try await pool.withConnection { try await Self.isFollowerReady(on: $0) }
+    }
+
+    /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
+    package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
+        try await session.execute(SQL.beginTerm, [.text(name)]).only().get(0)
+    }
+
+    /// Begins a term without the lock, for tests.
+    package func beginTerm(name: String) async throws -> Int64 {
+        try await pool.withConnection { try await Self.beginTerm(name: name, on: $0) }
+    }
+
+    /// - Returns: false if the term has ended.
+    package func renewTerm(_ term: Int64) async throws -> Bool {
+        try await !pool.execute(SQL.renewTerm, [.int64(term)]).isEmpty
+    }
+
+    /// The session that holds the leader's lock, and its last renewal, so that a follower can notice a leader that hangs.
+    ///
+    /// - Returns: nil if nobody holds the lock.
+    package static func leaderLiveness(on session: PostgresSession) async throws -> LeaderLiveness? {
+        try await session.execute(SQL.watchLeader, [.int32(leaderLockClass)]).first.map { row in
+            LeaderLiveness(session: try row.get(0), term: try row.get(1) ?? 0, renewedAt: try row.get(2) ?? "")
+        }
+    }
+
+    /// Ends the session of a leader that hangs.
+    ///
+    /// - Returns: false if the session had already ended.
+    package static func depose(_ leader: LeaderLiveness, on session: PostgresSession) async throws -> Bool {
+        try await !session.execute(
+            SQL.depose, [.int32(leaderLockClass), .int32(leader.session), .int64(leader.term)]
+        ).isEmpty
+    }
+}
+
+/// What shows whether the leader is alive. If two values read some time apart are equal, it did nothing in between.
+package struct LeaderLiveness: Sendable, Equatable {
+    /// The process id of the server's session that holds the lock.
+    package let session: Int32
+    /// 0 before the first term.
+    package let term: Int64
+    /// When the term was last renewed, by the database's clock.
+    package let renewedAt: String
+
+    package init(session: Int32, term: Int64, renewedAt: String) {
+        (self.session, self.term, self.renewedAt) = (session, term, renewedAt)
+    }
+}
+
+extension PostgresRows {
+    /// The row of a statement that always returns exactly one.
+    func only() throws -> PostgresRow {
+        guard let row = first, count == 1 else { throw UnexpectedRowCount(count: count) }
+        return row
+    }
+}
+
+/// A statement that always returns one row returned another number: the schema does not match the program.
+package struct UnexpectedRowCount: Error, Sendable, CustomStringConvertible {
+    package let count: Int
+    package var description: String {
+        "the database returned \(count) rows instead of one; check that the schema is current: gaia migrate"
+    }
+}

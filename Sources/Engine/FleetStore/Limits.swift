@@ -1,0 +1,269 @@
+import FleetModel
+import PostgresClient
+
+/// A limit for one name, or for each name that matches a pattern.
+package struct LimitRule: Sendable, Hashable {
+    package let name: String
+    /// Units per second. Nil if the rate is not limited.
+    package let rate: Double?
+    /// The most units that can be saved up. Nil if the rate is nil.
+    package let burst: Double?
+    /// How many jobs can use the name at the same time. Nil if that is not limited.
+    package let concurrency: Int?
+
+    package init(name: String, rate: Double? = nil, burst: Double? = nil, concurrency: Int? = nil) {
+        self.name = name
+        self.rate = rate
+        self.burst = burst
+        self.concurrency = concurrency
+    }
+}
+
+/// All limits, and the names that are closed, with the remaining time.
+package struct LimitRules: Sendable {
+    package var rules: [LimitRule] = []
+    package var closed: [(name: String, pause: Duration)] = []
+
+    package init(rules: [LimitRule] = [], closed: [(name: String, pause: Duration)] = []) {
+        self.rules = rules
+        self.closed = closed
+    }
+}
+
+/// A worker's request for units of a rate.
+package struct UnitsRequest: Sendable, Equatable {
+    package let name: String
+    /// The name of the rule: the same name, or a pattern.
+    package let rule: String
+    /// The units that the first waiting job still needs; 0 if no job waits.
+    package var first: Double
+    /// How long that job can wait for them.
+    package var wait: Duration
+    /// Units that other jobs can use now or soon.
+    package var more: Double
+    /// Units that are returned.
+    package var unused: Double
+
+    package init(name: String, rule: String, first: Double, wait: Duration, more: Double, unused: Double) {
+        self.name = name
+        self.rule = rule
+        self.first = first
+        self.wait = wait
+        self.more = more
+        self.unused = unused
+    }
+}
+
+/// The answer to a ``UnitsRequest``.
+package enum UnitsAnswer: Sendable, Equatable {
+    /// Unit number k can be used in `ahead + k / rate` seconds, or now if that is below 0.
+    case granted(units: Double, ahead: Double, rate: Double)
+    /// The first waiting job would have to wait this long, which is more than it can.
+    case busy(pause: Duration)
+    case closed(pause: Duration)
+    /// The rule no longer exists.
+    case unlimited
+    /// The requesting epoch has ended.
+    case fenced
+}
+
+/// A worker's report and request for permits of a name.
+package struct PermitsRequest: Sendable, Equatable {
+    package let name: String
+    package let rule: String
+    /// How many it uses now.
+    package let used: Int
+    /// How many it wants.
+    package let wanted: Int
+
+    package init(name: String, rule: String, used: Int, wanted: Int) {
+        self.name = name
+        self.rule = rule
+        self.used = used
+        self.wanted = wanted
+    }
+}
+
+package enum PermitsAnswer: Sendable, Equatable {
+    /// The worker can use this many permits. If it uses more now, it must not fill permits that become free.
+    case share(Int)
+    case unlimited
+    /// The database has already handled a later request of the same worker.
+    case late
+    case fenced
+}
+
+/// A name, for `gaia limit list`.
+package struct LimitRecord: Sendable, Hashable {
+    package let name: String
+    package let rate: Double?
+    package let burst: Double?
+    package let concurrency: Int?
+    /// The permits that workers can use now, and how many more they want.
+    package let held, short: Int
+    /// Recently used units per second. Units used ten seconds ago count a third of those used now.
+    package let used: Double
+    package let closedUntil: String?
+    package let reason: String?
+}
+
+// MARK: Fleet workers
+
+extension FleetStore {
+    /// Notifies workers that limits have changed (empty payload), or that permits may be free (the payload is the name).
+    package static let limitChannel = "gaia_limit"
+    /// The most rules and closed names that a worker reads. The database refuses requests for the other closed names.
+    static let limitRulesMax: Int32 = 10_000
+
+    package func limitRules() async throws -> LimitRules {
+        var found = LimitRules()
+        for row in try await pool.execute(SQL.limitRules, [.int32(Self.limitRulesMax)]) {
+            let name: String = try row.get(0)
+            if let closed = try row.get(4, as: Double?.self) {
+                found.closed.append((name, .seconds(closed / 1_000)))
+            } else {
+                found.rules.append(
+                    LimitRule(
+                        name: name, rate: try row.get(1), burst: try row.get(2),
+                        concurrency: try row.get(3, as: Int32?.self).map(Int.init)))
+            }
+        }
+        return found
+    }
+
+    /// Requests units of many names in one round trip.
+    ///
+    /// - Parameter requests: each name once.
+    /// - Returns: an answer for each, in the same order.
+    /// - Throws: `PostgresError`. If the answer was lost, the granted units are lost too.
+    package func takeUnits(_ requests: [UnitsRequest], by owner: WorkerEpoch) async throws -> [UnitsAnswer] {
+        if requests.isEmpty { return [] }
+        let rows = try await pool.execute(
+            SQL.limitTake,
+            [
+                .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
+                .textArray(requests.map { $0.rule }), .doubleArray(requests.map { $0.first }),
+                .doubleArray(requests.map { $0.wait.inMilliseconds }), .doubleArray(requests.map { $0.more }),
+                .doubleArray(requests.map { $0.unused }),
+            ])
+        var answers: [ExactText: UnitsAnswer] = [:]
+        for row in rows {
+            let word: String = try row.get(1)
+            let pause = Duration.seconds(try row.get(5, as: Double.self) / 1_000)
+            answers[try row.get(0, as: String.self)] =
+                switch word {
+                case "granted":
+                    .granted(
+                        units: try row.get(2), ahead: try row.get(3, as: Double.self) / 1_000, rate: try row.get(4))
+                case "busy": .busy(pause: pause)
+                case "closed": .closed(pause: pause)
+                case "unlimited": .unlimited
+                case "fenced": .fenced
+                default: throw UnknownState(name: word)
+                }
+        }
+        return requests.map { answers[$0.name] ?? .unlimited }
+    }
+
+    /// Reports how many permits are used and wanted, for many names in one round trip.
+    ///
+    /// - Parameters:
+    ///   - requests: each name once.
+    ///   - turn: higher than in every earlier call of this epoch.
+    /// - Returns: an answer for each, in the same order.
+    /// - Throws: `PostgresError`. Send a new report then.
+    package func sharePermits(
+        _ requests: [PermitsRequest], turn: Int64, by owner: WorkerEpoch
+    ) async throws -> [PermitsAnswer] {
+        if requests.isEmpty { return [] }
+        let rows = try await pool.execute(
+            SQL.limitShare,
+            [
+                .int64(owner.worker), .int32(owner.epoch), .int64(turn), .textArray(requests.map { $0.name }),
+                .textArray(requests.map { $0.rule }), .int32Array(requests.map { Int32($0.used) }),
+                .int32Array(requests.map { Int32($0.wanted) }),
+            ])
+        var answers: [ExactText: PermitsAnswer] = [:]
+        for row in rows {
+            let word: String = try row.get(1)
+            answers[try row.get(0, as: String.self)] =
+                switch word {
+                case "share": .share(Int(try row.get(2, as: Int32.self)))
+                case "unlimited": .unlimited
+                case "late": .late
+                case "fenced": .fenced
+                default: throw UnknownState(name: word)
+                }
+        }
+        return requests.map { answers[$0.name] ?? .late }
+    }
+
+    /// Whether an attempt still owns its job: nobody has claimed it since, and its epoch has not ended.
+    package func confirmClaim(_ identity: JobIdentity, token: Int64, by owner: WorkerEpoch) async throws -> Bool {
+        try await !pool.execute(
+            SQL.confirmClaim,
+            [
+                .text(identity.subsystem), .text(identity.key), .int64(token), .int64(owner.worker),
+                .int32(owner.epoch),
+            ]
+        ).isEmpty
+    }
+}
+
+// MARK: Operators
+
+extension FleetStore {
+    /// The most rows that ``limits()`` returns.
+    package static let limitsListedMax = 1_000
+
+    /// Sets a limit or changes it.
+    ///
+    /// - Parameters:
+    ///   - rate: units per second. 0 removes the rate, nil leaves it as it is.
+    ///   - burst: if nil and a rate is given, a tenth of a second's worth, but at least 1.
+    ///   - concurrency: how many jobs can use the name at the same time. 0 removes this limit, nil leaves it as it is.
+    /// - Throws: `PostgresError` with SQLSTATE 22023 for invalid values.
+    package func setLimit(_ name: String, rate: Double?, burst: Double? = nil, concurrency: Int? = nil) async throws {
+        func number(_ value: Double?) -> PostgresValue { value.map { .double($0) } ?? .null }
+        _ = try await pool.execute(
+            SQL.limitSet,
+            [.text(name), number(rate), number(burst), concurrency.map { .int32(Int32(clamping: $0)) } ?? .null])
+    }
+
+    /// - Returns: false if there was none.
+    package func removeLimit(_ name: String) async throws -> Bool {
+        try await pool.execute(SQL.limitRemove, [.text(name)]).only().get(0)
+    }
+
+    /// Closes names for the whole fleet.
+    package func closeLimits(_ closings: [(name: String, pause: Duration)], reason: String) async throws {
+        if closings.isEmpty { return }
+        _ = try await pool.execute(
+            SQL.limitClose,
+            [
+                .textArray(closings.map { $0.name }),
+                .int64Array(closings.map { max(1, $0.pause.milliseconds) }), .text(reason),
+            ])
+    }
+
+    /// - Returns: false if it was not closed.
+    package func openLimit(_ name: String) async throws -> Bool {
+        try await pool.execute(SQL.limitOpen, [.text(name)]).only().get(0)
+    }
+
+    /// The limits, then other names that are closed or in use.
+    package func limits() async throws -> [LimitRecord] {
+        try await pool.execute(SQL.limitList, [.int32(Int32(Self.limitsListedMax))]).map { row in
+            LimitRecord(
+                name: try row.get(0), rate: try row.get(1), burst: try row.get(2),
+                concurrency: try row.get(3, as: Int32?.self).map(Int.init),
+                held: Int(try row.get(4, as: Int64.self)), short: Int(try row.get(5, as: Int64.self)),
+                used: try row.get(6), closedUntil: try row.get(7, as: PostgresTimestamp?.self)?.iso8601,
+                reason: try row.get(8))
+        }
+    }
+}
+
+extension Duration {
+    fileprivate var inMilliseconds: Double { self / .milliseconds(1) }
+}

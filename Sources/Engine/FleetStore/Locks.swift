@@ -1,0 +1,265 @@
+import FleetModel
+import PostgresClient
+
+/// A fleet worker's request for a lock. The worker chooses the request number, which is unique within its epoch. So it can repeat
+/// the request if the answer was lost.
+package struct LockRequest: Sendable, Hashable {
+    package let name: String
+    package let request: Int64
+    /// The job, for people to read.
+    package let holder: String
+    /// How long to wait for the lock; zero to take it only if it is free.
+    package let wait: Duration
+
+    package init(name: String, request: Int64, holder: String, wait: Duration) {
+        self.name = name
+        self.request = request
+        self.holder = holder
+        self.wait = wait
+    }
+}
+
+/// Identifies a request of a worker.
+package struct LockRequestID: Sendable, Hashable {
+    package let name: String
+    package let request: Int64
+
+    package init(name: String, request: Int64) {
+        self.name = name
+        self.request = request
+    }
+}
+
+/// The state of a request.
+package enum LockAnswer: Sendable, Hashable {
+    case held(token: Int64)
+    /// It waits in the queue.
+    case waiting
+    /// Another holder has the lock, and the request does not wait.
+    case refused
+    /// Too many requests wait for this lock.
+    case crowded
+    /// Another transaction blocks the name. Try again.
+    case busy
+    /// The requesting epoch has ended.
+    case fenced
+    /// It neither holds the lock nor waits: its wait has ended, or an operator took the lock away.
+    case gone
+}
+
+/// The result of releasing a lock or withdrawing a request.
+package enum LockReleaseAnswer: Sendable, Hashable {
+    case left
+    /// The lock went to another request of the same worker.
+    case passed(request: Int64, token: Int64)
+    /// Another transaction blocks the name. Try again.
+    case busy
+}
+
+/// A lock, for `gaia lock list`.
+package struct LockRecord: Sendable, Hashable {
+    package let name: String
+    package let token: Int64
+    /// The job or service.
+    package let holder: String
+    /// Nil if the holder is not a fleet worker.
+    package let worker: String?
+    package let acquiredAt: String
+    /// When the lease of the holder or its worker ends, unless it is renewed.
+    package let until: String?
+    /// Whether the holder still holds the lock.
+    package let isLive: Bool
+    package let waiters: Int
+}
+
+/// A lock that an operator took away.
+package struct RevokedLock: Sendable, Hashable {
+    package let token: Int64
+    package let holder: String
+    package let worker: String?
+    package let acquiredAt: String
+    /// The new holder and its token, if there is one.
+    package let newHolder: String?
+    package let newToken: Int64?
+}
+
+// MARK: Fleet workers
+
+extension FleetStore {
+    /// Notifies a worker that one of its requests can get its lock. The payload is the request number.
+    package static func lockChannel(of worker: Int64) -> String { "gaia_lock_\(worker)" }
+
+    /// Requests locks in one round trip.
+    ///
+    /// - Parameter requests: each with another number. Several can have the same name.
+    /// - Returns: an answer for each, in the same order.
+    /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
+    package func requestLocks(_ requests: [LockRequest], by owner: WorkerEpoch) async throws -> [LockAnswer] {
+        if requests.isEmpty { return [] }
+        let rows = try await pool.execute(
+            SQL.lockEnter,
+            [
+                .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
+                .int64Array(requests.map { $0.request }), .textArray(requests.map { $0.holder }),
+                .int64Array(requests.map { $0.wait.milliseconds }),
+            ])
+        let answers = try Self.answers(rows)
+        return requests.map { answers[$0.request] ?? .busy }
+    }
+
+    /// Reads the state of waiting requests, and passes on locks whose holders are gone.
+    ///
+    /// - Returns: `held`, `waiting` or `gone` for each, in the same order.
+    package func pollLocks(_ requests: [LockRequestID], by owner: WorkerEpoch) async throws -> [LockAnswer] {
+        if requests.isEmpty { return [] }
+        let answers = try Self.answers(try await pool.execute(SQL.lockLook, Self.arguments(requests, owner)))
+        return requests.map { answers[$0.request] ?? .gone }
+    }
+
+    /// Releases locks and withdraws requests. The next request in the queue gets the lock in the same transaction.
+    ///
+    /// - Returns: an answer for each, in the same order.
+    package func releaseLocks(_ requests: [LockRequestID], by owner: WorkerEpoch) async throws -> [LockReleaseAnswer] {
+        if requests.isEmpty { return [] }
+        var answers: [Int64: LockReleaseAnswer] = [:]
+        for row in try await pool.execute(SQL.lockLeave, Self.arguments(requests, owner)) {
+            let answer: LockReleaseAnswer
+            if try row.get(1, as: String.self) == "busy" {
+                answer = .busy
+            } else if let heir = try row.get(2, as: Int64?.self) {
+                answer = .passed(request: heir, token: try row.get(3))
+            } else {
+                answer = .left
+            }
+            answers[try row.get(0)] = answer
+        }
+        return requests.map { answers[$0.request] ?? .busy }
+    }
+
+    private static func arguments(_ requests: [LockRequestID], _ owner: WorkerEpoch) -> [PostgresValue] {
+        [
+            .int64(owner.worker), .int32(owner.epoch), .textArray(requests.map { $0.name }),
+            .int64Array(requests.map { $0.request }),
+        ]
+    }
+
+    private static func answers(_ rows: PostgresRows) throws -> [Int64: LockAnswer] {
+        var answers: [Int64: LockAnswer] = [:]
+        for row in rows {
+            let name: String = try row.get(1)
+            let answer: LockAnswer
+            switch name {
+            case "held": answer = .held(token: try row.get(2))
+            case "waiting": answer = .waiting
+            case "refused": answer = .refused
+            case "crowded": answer = .crowded
+            case "busy": answer = .busy
+            case "fenced": answer = .fenced
+            case "gone": answer = .gone
+            default: throw UnknownLockAnswer(name: name)
+            }
+            answers[try row.get(0)] = answer
+        }
+        return answers
+    }
+}
+
+/// The database gave an answer that this program does not know, because its functions are newer.
+package struct UnknownLockAnswer: Error, Sendable, CustomStringConvertible {
+    package let name: String
+    package var description: String {
+        "the database gave the unknown answer '\(name)' about a lock; this program is older than the schema: upgrade it"
+    }
+}
+
+// MARK: Any other holder
+
+extension FleetStore {
+    /// The SQLSTATE for a token that is out of date.
+    package static let staleTokenState = "LK001"
+
+    /// Takes a lock if it is free, for a process that is not a fleet worker. The lock has its own lease.
+    ///
+    /// - Parameter lease: 100 ms to a day.
+    /// - Returns: its token, or nil if another holder has the lock or waits for it.
+    package func tryLock(_ name: String, holder: String, lease: Duration) async throws -> Int64? {
+        try await pool.execute(SQL.lockTry, [.text(name), .text(holder), .int64(lease.milliseconds)]).only().get(0)
+    }
+
+    /// Joins the queue for a lock.
+    ///
+    /// - Parameters:
+    ///   - lease: how long the lock is held without a renewal, 100 ms to a day.
+    ///   - wait: how long to wait, 100 ms to a day.
+    /// - Returns: a number for ``holdsLock(_:number:)``. When that returns true, the number is the lock's token.
+    package func queueForLock(_ name: String, holder: String, lease: Duration, wait: Duration) async throws -> Int64 {
+        try await pool.execute(
+            SQL.lockQueue,
+            [.text(name), .text(holder), .int64(lease.milliseconds), .int64(wait.milliseconds)]
+        ).only().get(0)
+    }
+
+    /// Whether the request with this number holds the lock now.
+    ///
+    /// - Throws: `PostgresError` with SQLSTATE `LK001` if the request no longer waits.
+    package func holdsLock(_ name: String, number: Int64) async throws -> Bool {
+        try await pool.execute(SQL.lockPoll, [.text(name), .int64(number)]).only().get(0)
+    }
+
+    /// Renews the lease, from now on.
+    ///
+    /// - Returns: false if the lock is no longer held with this token.
+    package func renewLock(_ name: String, token: Int64, lease: Duration) async throws -> Bool {
+        try await pool.execute(SQL.lockRenew, [.text(name), .int64(token), .int64(lease.milliseconds)]).only().get(0)
+    }
+
+    /// Releases a lock, or leaves its queue.
+    ///
+    /// - Returns: false if there was nothing with this token.
+    @discardableResult
+    package func unlock(_ name: String, token: Int64) async throws -> Bool {
+        try await pool.execute(SQL.lockRelease, [.text(name), .int64(token)]).only().get(0)
+    }
+
+    /// Guards the transaction of `session`: nobody else can get the lock until it ends.
+    ///
+    /// - Throws: `PostgresError` with SQLSTATE `LK001` if the lock is not held with this token.
+    package static func checkLock(_ name: String, token: Int64, on session: PostgresSession) async throws {
+        try await session.execute(SQL.lockCheck, [.text(name), .int64(token)])
+    }
+}
+
+// MARK: Operators
+
+extension FleetStore {
+    /// The most locks that ``locks(named:)`` returns.
+    package static let locksListedMax = 10_000
+
+    /// The locks that are held, by name. Includes locks of dead holders until they are taken over.
+    package func locks(named name: String? = nil) async throws -> [LockRecord] {
+        try await pool.execute(
+            SQL.lockList, [name.map { .text($0) } ?? .null, .int64(Int64(Self.locksListedMax))]
+        ).map { row in
+            LockRecord(
+                name: try row.get("name"), token: try row.get("token"), holder: try row.get("holder"),
+                worker: try row.get("worker"),
+                acquiredAt: try row.get("acquired_at", as: PostgresTimestamp.self).iso8601,
+                until: try row.get("until", as: PostgresTimestamp?.self)?.iso8601, isLive: try row.get("live"),
+                waiters: Int(try row.get("waiters", as: Int64.self)))
+        }
+    }
+
+    /// Takes a lock away from its holder. Waits for a guarded write that is running.
+    ///
+    /// - Parameter token: take it only if it is held with this token; nil for any.
+    /// - Returns: the lock that was taken, or nil.
+    package func forceLock(_ name: String, token: Int64? = nil) async throws -> RevokedLock? {
+        let rows = try await pool.execute(SQL.lockForce, [.text(name), token.map { .int64($0) } ?? .null])
+        return try rows.first.map { row in
+            RevokedLock(
+                token: try row.get("token"), holder: try row.get("holder"), worker: try row.get("worker"),
+                acquiredAt: try row.get("acquired_at", as: PostgresTimestamp.self).iso8601,
+                newHolder: try row.get("heir_holder"), newToken: try row.get("heir_token"))
+        }
+    }
+}

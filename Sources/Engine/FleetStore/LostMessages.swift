@@ -1,0 +1,141 @@
+import FleetModel
+import PostgresClient
+
+/// What a part of the ledger has for one queue.
+package struct QueueFindings: Sendable, Equatable {
+    /// Jobs without a message. They are scheduled now.
+    package var lost = 0
+    /// Jobs whose message no marker has passed yet.
+    package var unchecked = 0
+
+    package init() {}
+}
+
+/// A row of `gaia.queue`.
+package struct QueueRecord: Sendable, Equatable {
+    package let queue: JobQueue
+    /// All messages from before this time were delivered, or are lost.
+    package let checkedUntil: PostgresTimestamp?
+    /// How many jobs had lost their message, if the last was found less than an hour ago.
+    package let lostJobs: Int
+}
+
+/// The ledger's part of `QueueComparison`. None of these writes names a term: publishing a job twice is harmless.
+extension FleetStore {
+    /// The most unsettled deliveries that a worker can have from one queue: the largest possible prefetch limit.
+    package static let unsettledMax = 2_000
+
+    /// Schedules the jobs in these pages of the table whose message is lost, and adds what it found to `findings`.
+    ///
+    /// - Parameter wait: a job that has waited less than this does not count as unchecked.
+    /// - Returns: the number of pages in the table.
+    package func compare(
+        pages: Range<Int64>, wait: Duration, into findings: inout [JobQueue: QueueFindings]
+    ) async throws -> Int64 {
+        let values = [pages.lowerBound, pages.upperBound, wait.milliseconds, Self.recheckAfter.milliseconds]
+        let answers = try await pool.pipeline([(SQL.queueCompare, values.map { .int64($0) }), (SQL.jobPages, [])])
+        for row in answers[0] {
+            let queue = try JobQueue(subsystem: row.get(0), isUrgent: row.get(1))
+            findings[queue, default: QueueFindings()].lost += try row.get(2, as: Int.self)
+            findings[queue, default: QueueFindings()].unchecked += try row.get(3, as: Int.self)
+        }
+        return try answers[1].only().get(0)
+    }
+
+    /// A marker for this moment.
+    ///
+    /// - Parameter patience: while an earlier marker is in the queue, the next is due only after this time.
+    /// - Returns: nil if the database's clock was set back. Then the next call starts afresh.
+    package func marker(for queue: JobQueue, patience: Duration) async throws -> (marker: QueueMarker, isDue: Bool)? {
+        try await pool.execute(SQL.queueOpen, queue.values + [.int64(patience.milliseconds)]).first.map { row in
+            let time = try row.get(1, as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
+            return (QueueMarker(queue: queue, time: time, secret: try row.get(0)), try row.get(2))
+        }
+    }
+
+    package func published(_ marker: QueueMarker) async throws {
+        try await pool.execute(SQL.queueMarked, marker.values)
+    }
+
+    /// All messages from before this marker have left its queue.
+    package func passed(_ marker: QueueMarker) async throws {
+        try await pool.execute(SQL.queuePassed, marker.values + [.text(marker.secret)])
+    }
+
+    /// Lets the markers count whose workers have reported since.
+    ///
+    /// - Returns: how many.
+    @discardableResult
+    package func confirmMarkers() async throws -> Int { try await pool.execute(SQL.queueConfirm).only().get(0) }
+
+    /// What a worker checks all the time.
+    ///
+    /// - Returns: `server` changes with each failover, restore or restart. If `report` is set, a marker waits for the worker to
+    ///   call ``report(_:by:at:returned:)`` with it.
+    package func upkeep(of worker: Int64) async throws -> (server: String, report: PostgresTimestamp?) {
+        let row = try await pool.execute(SQL.server, [.int64(worker)]).only()
+        return try (row.get(0), row.get(1))
+    }
+
+    /// A worker holds the messages of these jobs, and has not claimed them yet.
+    ///
+    /// - Parameter returned: when it last returned messages to the broker.
+    package func report(
+        _ jobs: [JobIdentity], by worker: Int64, at time: PostgresTimestamp, returned: ContinuousClock.Instant? = nil
+    ) async throws {
+        try await noteMessages(of: jobs, for: .zero)
+        try await pool.execute(
+            SQL.messagesReported,
+            [.int64(worker), .timestamp(time), returned.map { .int64((.now - $0).milliseconds) } ?? .null])
+    }
+
+    /// The queues that were ever compared with the ledger.
+    package func queueRecords() async throws -> [QueueRecord] {
+        try await pool.execute(SQL.queueList).map { row in
+            try QueueRecord(
+                queue: JobQueue(subsystem: row.get(0), isUrgent: row.get(1)), checkedUntil: row.get(2),
+                lostJobs: row.get(3))
+        }
+    }
+
+    /// Notes that the messages of these jobs exist, although they are not in their queue.
+    ///
+    /// - Parameter absence: how long they stay out of it without another report; less than 15 minutes.
+    package func noteMessages(of jobs: [JobIdentity], for absence: Duration) async throws {
+        if jobs.isEmpty { return }
+        try await pool.execute(
+            SQL.messagesSeen,
+            [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key)), .int64(absence.milliseconds)])
+    }
+
+    /// The broker may have lost the messages that workers hold. If one of them dies within `span`, or has just died,
+    /// ``resendResults(term:)`` publishes its last results again.
+    ///
+    /// - Parameter subsystems: nil for all.
+    package func doubtWorkers(of subsystems: [String]?, for span: Duration) async throws {
+        try await pool.execute(
+            SQL.doubtWorkers, [subsystems.map { .textArray($0) } ?? .null, .int64(span.milliseconds)])
+    }
+
+    /// - Returns: how many results were scheduled.
+    package func resendResults(term: Int64) async throws -> Int {
+        try await pool.execute(SQL.resendResults, [.int64(term), .int64(Int64(Self.unsettledMax))]).count
+    }
+
+    /// Has the leader publish a job again, whether or not its message is lost.
+    ///
+    /// - Returns: false if the job needs no message now, for example because it runs.
+    package func republish(_ job: JobIdentity) async throws -> Bool {
+        try await !pool.execute(SQL.republish, [.text(job.subsystem), .text(job.key)]).isEmpty
+    }
+}
+
+extension JobQueue {
+    fileprivate var values: [PostgresValue] { [.text(subsystem), .bool(isUrgent)] }
+}
+
+extension QueueMarker {
+    fileprivate var values: [PostgresValue] {
+        queue.values + [.timestamp(PostgresTimestamp(microsecondsSinceUnixEpoch: time))]
+    }
+}

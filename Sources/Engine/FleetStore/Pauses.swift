@@ -1,0 +1,112 @@
+import FleetModel
+import PostgresClient
+
+/// What is paused: types, subsystems, or the whole fleet.
+package struct Pauses: Sendable, Equatable {
+    /// The scope that means the whole fleet.
+    package static let fleet = "*"
+
+    /// A scope as people read it.
+    package static func text(_ scope: String) -> String { scope == fleet ? "the fleet" : scope }
+
+    /// How long after a cancellation the queues of a paused subsystem are searched.
+    package static let searchTime: Duration = .seconds(600)
+
+    private let scopes: Set<String>
+    private let searched: Set<String>
+
+    /// - Parameter searched: paused subsystems that have a recently cancelled job.
+    package init(_ scopes: some Sequence<String> = [], searched: Set<String> = []) {
+        (self.scopes, self.searched) = (Set(scopes), searched)
+    }
+
+    /// Whether the subsystem or the fleet is paused.
+    package func isPaused(subsystem: String) -> Bool { scopes.contains(Self.fleet) || scopes.contains(subsystem) }
+
+    /// Whether jobs of this type must not start. Those that arrive are held.
+    package func isPaused(type: JobType) -> Bool { scopes.contains(type.name) || isPaused(subsystem: type.subsystem) }
+
+    /// Whether workers must not consume the subsystem's queues. After a cancellation they do consume them, and hold the jobs: the
+    /// cancelled job may be in a queue, and only its message says who waits for its result.
+    package func stopsQueues(of subsystem: String) -> Bool {
+        isPaused(subsystem: subsystem) && !searched.contains(subsystem)
+    }
+}
+
+/// A pause, for `gaia pause`.
+package struct PauseRecord: Sendable {
+    package let scope: String
+    package let reason: String
+    package let since: String
+
+    package init(scope: String, reason: String, since: String) {
+        (self.scope, self.reason, self.since) = (scope, reason, since)
+    }
+}
+
+extension FleetStore {
+    /// Pauses a type, a subsystem or the fleet until it is resumed, also across restarts. Running jobs continue.
+    ///
+    /// - Returns: false if it was already paused.
+    package func pause(_ scope: String, reason: String) async throws -> Bool {
+        try await pool.execute(SQL.pause, [.text(scope), .text(reason)]).only().get(0, as: Int64.self) > 0
+    }
+
+    /// - Returns: false if it was not paused.
+    package func resume(_ scope: String) async throws -> Bool {
+        try await pool.execute(SQL.resume, [.text(scope)]).only().get(0, as: Int64.self) > 0
+    }
+
+    package func pauses() async throws -> [PauseRecord] {
+        try await pool.execute(SQL.pauseList).map { row in
+            PauseRecord(
+                scope: try row.get(0), reason: try row.get(1),
+                since: try row.get(2, as: PostgresTimestamp.self).iso8601)
+        }
+    }
+
+    /// What a worker of these subsystems must follow.
+    package func pauses(of subsystems: [String]) async throws -> Pauses {
+        let scopes = try await pauses().map(\.scope)
+        guard subsystems.contains(where: Pauses(scopes).isPaused(subsystem:)) else { return Pauses(scopes) }
+        let rows = try await pool.execute(
+            SQL.pauseSearched, [.textArray(subsystems), .int64(Pauses.searchTime.milliseconds)])
+        return Pauses(scopes, searched: Set(try rows.map { try $0.get(0, as: String.self) }))
+    }
+
+    /// Ends paused jobs that wait although they were cancelled.
+    ///
+    /// - Returns: how many.
+    package func cancelWaiting(term: Int64, atMost limit: Int) async throws -> Int {
+        try await pool.execute(
+            SQL.cancelWaiting, [.int64(term), .int64(Pauses.searchTime.milliseconds), .int64(Int64(limit))]
+        ).count
+    }
+
+    /// Stores delivered jobs whose type is paused, so that their deliveries can be acknowledged.
+    ///
+    /// - Parameter requests: each job once.
+    /// - Returns: the jobs that are held. The others are running or finished, or another job has the same key.
+    package func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
+        if requests.isEmpty { return [] }
+        func hold(_ requests: [ClaimRequest]) async throws -> Set<JobIdentity> {
+            let jobs = requests.map(\.job)
+            let replies: [PostgresValue] = [
+                .textArray(jobs.map(\.type.subsystem)), .textArray(jobs.map(\.key)), .textArray(jobs.map(\.replyTo)),
+                .textArray(jobs.map(\.correlationID)),
+            ]
+            let rows = try await lockingJobs([(SQL.hold, Self.columns(requests)), (SQL.holdFinish, replies)])[0]
+            return Set(try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) })
+        }
+        let held = try await hold(requests)
+        let rewritten = try await withStoredPayloads(requests.filter { !held.contains($0.job.identity) })
+        return rewritten.isEmpty ? held : held.union(try await hold(rewritten))
+    }
+
+    /// Makes held jobs due that are no longer paused.
+    ///
+    /// - Returns: how many.
+    package func releaseHeld(term: Int64, atMost limit: Int) async throws -> Int {
+        try await pool.execute(SQL.releaseHeld, [.int64(term), .int32(Int32(limit))]).count
+    }
+}

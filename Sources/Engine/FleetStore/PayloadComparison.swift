@@ -1,0 +1,108 @@
+import FleetModel
+import PostgresClient
+
+/// A stored job that has the same key as a requested one.
+struct ExistingJob: Sendable {
+    let state: JobState
+    /// Whether its type and the content of its payload are the same.
+    let isSame: Bool
+    /// Its payload, if the text differs.
+    let payload: String?
+    /// Whether its key is free because it was discarded before any worker claimed it.
+    let isFree: Bool
+    /// Whether the stored hash matches the stored payload.
+    let isSound: Bool
+}
+
+/// The database compares payloads by the hash of their text. That is fast, and each delivery of one message has the same hash.
+/// But encoders write strings and numbers differently, and PostgreSQL's `jsonb` writes `1e2` as `100`. So if the hashes differ,
+/// the contents are compared. If they are the same, the job is claimed again with the stored text.
+extension FleetStore {
+    /// Claims a batch in one round trip. If some jobs were not claimed, a second one finds out why.
+    ///
+    /// - Parameter requests: each job once.
+    /// - Returns: an answer for each, in the same order.
+    /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
+    package func claim(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        try await ask(requests) { try await self.claimByPayloadText($0, by: owner) }
+    }
+
+    /// Finds out why jobs cannot be claimed, and parks repeats of running jobs. It claims nothing, so use it for jobs that are
+    /// known to run.
+    package func classify(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        try await ask(requests) { try await self.classifyByPayloadText($0, by: owner) }
+    }
+
+    func ask(
+        _ requests: [ClaimRequest], _ question: ([ClaimRequest]) async throws -> [ClaimAnswer]
+    ) async throws -> [ClaimAnswer] {
+        var answers = try await question(requests)
+        let conflicts = answers.indices.filter { if case .conflict = answers[$0] { true } else { false } }
+        if conflicts.isEmpty { return answers }
+        var existing: [Int: ExistingJob] = [:]
+        for (index, job) in try await self.existingJobs(conflicts.map { (requests[$0].job, requests[$0].payload) }) {
+            existing[conflicts[index]] = job
+        }
+        var retries: [(index: Int, request: ClaimRequest)] = []
+        var free: [JobIdentity] = []
+        for index in conflicts {
+            let job = existing[index]
+            if let job, !job.isSound {
+                answers[index] = .unreadable("somebody changed its payload, but not payload_hash")
+            } else if let job, job.isSame, let payload = job.payload {
+                retries.append((index, requests[index].withPayload(payload)))
+            } else if let job, !job.isSame, !job.isFree {
+                continue
+            } else {
+                // The other job was deleted or has changed, or its key is free.
+                answers[index] = .again
+                if job?.isSame == false { free.append(requests[index].job.identity) }
+            }
+        }
+        try await freeKeys(of: free)
+        if retries.isEmpty { return answers }
+        for ((index, _), answer) in zip(retries, try await question(retries.map(\.request))) {
+            // A conflict now means that the row has changed meanwhile.
+            if case .conflict = answer { answers[index] = .again } else { answers[index] = answer }
+        }
+        return answers
+    }
+
+    /// The requests whose job is stored with another text of the same payload, with that text.
+    func withStoredPayloads(_ requests: [ClaimRequest]) async throws -> [ClaimRequest] {
+        try await existingJobs(requests.map { ($0.job, $0.payload) }).compactMap { index, job in
+            job.isSame ? job.payload.map { requests[index].withPayload($0) } : nil
+        }
+    }
+
+    /// The stored jobs with the same keys, by index. Jobs without one are left out.
+    func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [(index: Int, job: ExistingJob)] {
+        if jobs.isEmpty { return [] }
+        return try await pool.execute(
+            SQL.compare,
+            [
+                .textArray(jobs.map { $0.job.type.subsystem }), .textArray(jobs.map { $0.job.key }),
+                .textArray(jobs.map { $0.job.type.name }), .textArray(jobs.map(\.payload)),
+            ]
+        ).map { row in
+            let index = Int(try row.get(0, as: Int64.self)) - 1
+            let name: String = try row.get(1)
+            guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+            let payload: String? = try row.get(3)
+            let isSame =
+                try row.get(2, as: Bool.self) && payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true
+            return (
+                index,
+                ExistingJob(
+                    state: state, isSame: isSame, payload: payload, isFree: try row.get(4), isSound: try row.get(5))
+            )
+        }
+    }
+}
+
+extension ClaimRequest {
+    /// The same request with the stored text of its payload.
+    fileprivate func withPayload(_ payload: String) -> ClaimRequest {
+        ClaimRequest(job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable)
+    }
+}

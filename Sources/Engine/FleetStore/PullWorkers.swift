@@ -1,0 +1,203 @@
+import FleetModel
+import FoundationEssentials
+import PostgresClient
+
+/// What a pull worker says about itself when it registers.
+package struct PullProfile: Sendable, Encodable {
+    /// A time of day in which a session prefers a lesson.
+    package struct Hours: Sendable, Codable, Equatable {
+        package var lesson: String
+        /// `HH:MM`. If `to` is not later than `from`, it is on the next day.
+        package var from, to: String
+
+        package init(lesson: String, from: String, to: String) { (self.lesson, self.from, self.to) = (lesson, from, to) }
+    }
+
+    /// Unique among live pull workers.
+    package var name: String
+    package var host: String
+    package var subsystems: [String]
+    /// The most jobs that it runs at once.
+    package var slots = 1
+    /// The program, for people.
+    package var kind = "worker"
+    package var capabilities: [String] = []
+    /// A session's own lesson.
+    package var lesson: String?
+    package var hours: [Hours] = []
+    /// The time zone of ``hours``.
+    package var zone = "UTC"
+    /// The id under which this process lost its lease. Its jobs then do not count as having killed it.
+    package var previous: Int64?
+
+    package init(name: String, host: String, subsystems: [String]) {
+        (self.name, self.host, self.subsystems) = (name, host, subsystems)
+    }
+}
+
+/// Who sends a request: a pull worker in one epoch, with the id of its access token.
+package struct PullCaller: Sendable {
+    package let accessToken: Int64
+    package let owner: WorkerEpoch
+
+    package init(accessToken: Int64, owner: WorkerEpoch) { (self.accessToken, self.owner) = (accessToken, owner) }
+
+    /// A statement that fails unless the access token owns the worker and, with `epoch`, the epoch has not ended.
+    func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
+        (SQL.pullCheck, [.int64(accessToken), .int64(owner.worker), epoch ? .int32(owner.epoch) : .null])
+    }
+}
+
+/// A request about pull workers was refused, and nothing has changed. The description says what to do.
+package struct PullRefusal: Error, Sendable, CustomStringConvertible {
+    /// The `code` of the error response.
+    package enum Code: String, Sendable {
+        case unknownWorker = "unknown-worker"
+        case staleEpoch = "stale-epoch"
+        case staleToken = "stale-token"
+        case nameInUse = "name-in-use"
+        /// The access token does not allow this subsystem or name.
+        case forbidden
+        /// A later claim or registration of the same worker has replaced this claim.
+        case superseded
+        case invalid
+        /// The other kind of worker serves the subsystem.
+        case wrongMode = "wrong-mode"
+    }
+
+    package let code: Code
+    package let description: String
+
+    package init(_ code: Code, _ description: String) { (self.code, self.description) = (code, description) }
+
+    /// Nil unless one of the ledger's functions refused the statement.
+    init?(_ error: PostgresError) {
+        let codes: [String?: Code] = [
+            "GA001": .unknownWorker, "GA002": .staleEpoch, "GA003": .nameInUse, "GA005": .superseded, "GA006": .invalid,
+            "GA007": .wrongMode,
+        ]
+        guard let code = codes[error.sqlState] else { return nil }
+        self.init(code, error.message)
+    }
+}
+
+/// What a secret allows pull workers or services to do.
+package struct AccessToken: Sendable {
+    package let id: Int64
+    package let name: String
+    package let subsystems: [String]
+    /// The only worker name that can use it; nil for any name.
+    package let worker: String?
+    package let createdAt: String
+    /// Nil unless it is a token for the dashboard.
+    package let role: String?
+    /// The services in which it can register instances.
+    package let services: [String]
+
+    fileprivate init(_ row: PostgresRow) throws {
+        (id, name, subsystems, worker) = try (row.get(0), row.get(1), row.get(2), row.get(3))
+        (role, services) = try (row.get(5), row.get(6))
+        createdAt = try row.get(4, as: PostgresTimestamp.self).iso8601
+    }
+}
+
+/// The leases of pull workers. Each method can be called again if its answer was lost, and throws ``PullRefusal`` or
+/// `PostgresError`.
+extension FleetStore {
+    /// Registers a pull worker. If a live worker has this name and host, the caller becomes that worker.
+    ///
+    /// - Returns: its epoch, and the jobs that it already has, each as JSON.
+    package func register(
+        _ profile: PullProfile, with token: AccessToken, lease: Duration
+    ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
+        if let other = profile.subsystems.first(where: { !token.subsystems.contains($0) }) {
+            throw PullRefusal(
+                .forbidden,
+                "this access token is for \(token.subsystems.joined(separator: ", ")), not for \(other); "
+                    + "create one with: gaia token add NAME --subsystem \(other)")
+        }
+        if let worker = token.worker, ExactText(worker) != ExactText(profile.name) {
+            throw PullRefusal(
+                .forbidden, "this access token is only for the worker '\(worker)'; register with that name")
+        }
+        let document = String(decoding: try JSONEncoder().encode(profile), as: UTF8.self)
+        let row = try await refusable([
+            (
+                SQL.pullRegister,
+                [.int64(token.id), .text(document), .text(FleetModel.version), .int64(lease.milliseconds)]
+            )
+        ])[0].only()
+        return try (WorkerEpoch(worker: row.get(0), epoch: row.get(1)), row.get(2))
+    }
+
+    /// Renews a lease. That does not extend the worker's claims.
+    ///
+    /// - Parameters:
+    ///   - busy: for how long the worker wants no new jobs; nil changes nothing.
+    ///   - question: what it wants to know from a person; empty if it no longer waits. Nil changes nothing.
+    /// - Returns: its status, its jobs with requests to cancel them, and the person's answer, as JSON.
+    package func renew(
+        _ caller: PullCaller, lease: Duration, busy: Duration? = nil, question: String? = nil
+    ) async throws -> String {
+        let values: [PostgresValue] = [
+            .int64(lease.milliseconds), busy.map { .int64($0.milliseconds) } ?? .null,
+            question.map { .text($0) } ?? .null,
+        ]
+        // The check comes after the update has locked the row, so the epoch cannot end in between.
+        return try await refusable([
+            (SQL.pullRenew, caller.owner.values + values), caller.check(),
+            (SQL.pullStatus, [.int64(caller.owner.worker)]),
+        ])[2].only().get(0)
+    }
+
+    /// Ends a lease. The worker's jobs are offered to others at once, unless they must not be repeated.
+    package func leave(_ caller: PullCaller) async throws {
+        let answers = try await refusable([
+            caller.check(epoch: false), (SQL.releaseWorker, caller.owner.values), (SQL.pullLeft, caller.owner.values),
+        ])
+        if answers[2].isEmpty { try await check(caller) }
+    }
+
+    /// Throws unless the access token owns the worker and its epoch has not ended.
+    package func check(_ caller: PullCaller) async throws { _ = try await refusable([caller.check()]) }
+
+    /// Runs statements in one transaction, and turns the errors of the ledger's functions into ``PullRefusal``.
+    func refusable(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
+        do { return try await pool.pipeline(statements) } catch { throw PullRefusal(error) ?? error }
+    }
+
+    // MARK: Access tokens
+
+    /// - Parameter hash: the SHA-256 of the secret. The secret itself never reaches the database or its log.
+    /// - Returns: false if the name is taken.
+    package func addAccessToken(
+        _ name: String, hash: String, subsystems: [String], worker: String? = nil, role: DashboardUser.Role? = nil,
+        services: [String] = []
+    ) async throws -> Bool {
+        try await !pool.execute(
+            SQL.tokenAdd,
+            [
+                .text(name), .text(hash), .textArray(subsystems), worker.map { .text($0) } ?? .null,
+                role.map { .text($0.rawValue) } ?? .null, .textArray(services),
+            ]
+        ).isEmpty
+    }
+
+    package func accessToken(hash: String) async throws -> AccessToken? {
+        try await pool.execute(SQL.tokenFind, [.text(hash)]).first.map { try AccessToken($0) }
+    }
+
+    package func accessTokens() async throws -> [AccessToken] {
+        try await pool.execute(SQL.tokenList).map { try AccessToken($0) }
+    }
+
+    /// - Returns: false if there is no such token.
+    package func removeAccessToken(_ name: String) async throws -> Bool {
+        try await pool.execute(SQL.tokenRemove, [.text(name)]).affectedRows > 0
+    }
+}
+
+extension WorkerEpoch {
+    /// The first two parameters of most statements about a pull worker.
+    var values: [PostgresValue] { [.int64(worker), .int32(epoch)] }
+}

@@ -1,0 +1,48 @@
+import FleetModel
+import PostgresClient
+
+extension FleetStore {
+    /// Discards the job of a rejected message, if the job is stored. Otherwise a job that the dispatcher published, but no worker
+    /// can run, would never end.
+    ///
+    /// - Returns: the job's result, and whether this call ended it. Nil if the message belongs to no stored job, or if its job
+    ///   must not run now.
+    package func refuse(_ message: RejectedMessage, worker: String) async throws -> (result: JobResult, isNew: Bool)? {
+        let rows = try await pool.execute(
+            SQL.refuse,
+            [
+                .text(message.identity.subsystem), .text(message.identity.key), .text(message.type),
+                message.payloads.map { .textArray($0) } ?? .null, .int64(Int64(clamping: message.bytes)),
+                message.replyTo.map { .text($0) } ?? .null, message.correlationID.map { .text($0) } ?? .null,
+                .text(message.failure.document(attempt: 0, worker: worker)),
+            ])
+        guard let row = rows.first else { return nil }
+        let state = try JobState(final: row.get(0))
+        let result = JobResult(
+            identity: message.identity, type: message.type, state: state, attempt: Int(try row.get(1, as: Int32.self)),
+            finishedAt: try row.get(2, as: PostgresTimestamp.self).iso8601, output: try row.get(3),
+            error: state == .succeeded ? nil : try row.get(4))
+        return (result, try row.get(5))
+    }
+
+    /// What happens to a message in `gaia.dead`.
+    package enum DeadLetterChange: Sendable {
+        case added, dropped
+        /// The broker has confirmed a copy that was published after this time, by the database's clock.
+        case replayed(since: PostgresTimestamp)
+    }
+
+    /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
+    package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
+        if jobs.isEmpty { return }
+        let names: [PostgresValue] = [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]
+        switch change {
+        case .added:
+            try await pool.execute(SQL.deadLetterNote, names)
+            // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
+            try await noteMessages(of: jobs, for: .seconds(600))
+        case .dropped: try await pool.execute(SQL.deadLetterDrop, names)
+        case .replayed(let since): try await pool.execute(SQL.deadLetterForget, names + [.timestamp(since)])
+        }
+    }
+}

@@ -1,0 +1,40 @@
+import PostgresClient
+
+/// How long finished jobs are kept. During that time a repeat with the same key gets the stored result. Afterwards it is a new
+/// job.
+package struct Retention: Sendable, Equatable {
+    /// Jobs that succeeded or were cancelled.
+    package var succeededHours: Int
+    /// Discarded jobs. Operators may want to look at them.
+    package var discardedHours: Int
+
+    package init(succeededHours: Int = 7 * 24, discardedHours: Int = 30 * 24) {
+        self.succeededHours = succeededHours
+        self.discardedHours = discardedHours
+    }
+}
+
+extension FleetStore {
+    /// Deletes old jobs from a part of the job table. Indeterminate jobs stay until an operator resolves them.
+    ///
+    /// - Returns: how many jobs were deleted, and how many pages the table has.
+    package func retain(
+        pages: Range<Int64>, _ retention: Retention, term: Int64
+    ) async throws -> (removed: Int, pages: Int64) {
+        let row = try await pool.execute(
+            SQL.retain,
+            [
+                .int64(pages.lowerBound), .int64(pages.upperBound), .int32(Int32(retention.succeededHours)),
+                .int32(Int32(retention.discardedHours)), .int64(term),
+            ]
+        ).only()
+        return (Int(try row.get(0, as: Int64.self)), try row.get(1))
+    }
+
+    /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of the dashboard.
+    package func retainRest(_ retention: Retention, term: Int64) async throws -> Int {
+        let hours = max(retention.succeededHours, 7 * 24)
+        return Int(
+            try await pool.execute(SQL.retainRest, [.int32(Int32(hours)), .int64(term)]).only().get(0, as: Int64.self))
+    }
+}

@@ -1,0 +1,308 @@
+import FleetModel
+import PostgresClient
+
+/// A scheduled job that is due.
+package struct DueDelivery: Sendable {
+    package fileprivate(set) var job: Job
+    package package(set) var dueAt: PostgresTimestamp
+    package let reason: String
+    /// The job came by SQL, and its payload was not checked and normalised yet.
+    package fileprivate(set) var needsNormalising: Bool
+    /// Why it cannot run as given, if it cannot.
+    let flaw: JobFlaw?
+}
+
+/// Why a job cannot run as given.
+struct JobFlaw: Sendable {
+    /// One of the codes in the documentation, such as `malformed`.
+    let code: String
+    let text: String
+}
+
+/// A scheduled row that cannot become a message.
+package struct UnreadableDelivery: Sendable {
+    package let identity: JobIdentity
+    let dueAt: PostgresTimestamp
+    package let reason: String
+}
+
+/// A job to add that is delayed, or that waits for other jobs.
+package struct ScheduleRequest: Sendable {
+    package let job: Job
+    /// The text of `RawJSON`.
+    package let payload: String
+    package let delay: Duration
+    /// The jobs that it waits for.
+    package let after: [Upstream]
+
+    package init(job: Job, payload: String, delay: Duration, after: [Upstream] = []) {
+        self.after = after
+        self.job = job
+        self.payload = payload
+        self.delay = delay
+    }
+}
+
+/// The result of a ``ScheduleRequest``.
+package enum ScheduleAnswer: Sendable, Equatable {
+    case scheduled
+    /// The same job exists already.
+    case duplicate(JobState)
+    /// The key belongs to another job.
+    case conflict
+    /// The job would wait for itself, so it was not added.
+    case cycle
+    /// It was not added, because it waits for a job of the same batch that was not added. If that one is no conflict, ask again.
+    case upstreamNotAdded
+}
+
+extension FleetStore {
+    /// Scheduled jobs that are due, oldest first.
+    package func due(atMost limit: Int) async throws -> [DueDelivery] {
+        try await readDueJobs(atMost: limit, payloadBytesMax: .max).deliveries
+    }
+
+    /// Scheduled jobs that are due, oldest first. Rows that cannot become a message are returned separately, so that they do not
+    /// hold up others.
+    ///
+    /// - Parameter payloadBytesMax: the largest payload of a job from SQL. A job with a larger one gets a ``JobFlaw``.
+    package func readDueJobs(
+        atMost limit: Int, payloadBytesMax: Int
+    ) async throws -> (deliveries: [DueDelivery], unreadable: [UnreadableDelivery]) {
+        var deliveries: [DueDelivery] = []
+        var unreadable: [UnreadableDelivery] = []
+        for row in try await pool.execute(SQL.due, [.int32(Int32(limit)), .int64(Int64(payloadBytesMax))]) {
+            let identity = JobIdentity(subsystem: try row.get(0), key: try row.get(1))
+            do {
+                deliveries.append(try Self.delivery(row, identity, payloadBytesMax))
+            } catch {
+                unreadable.append(
+                    UnreadableDelivery(identity: identity, dueAt: try row.get(2), reason: "\(error)"))
+            }
+        }
+        return (deliveries, unreadable)
+    }
+
+    private struct InvalidRow: Error, CustomStringConvertible {
+        let description: String
+    }
+
+    private static func delivery(
+        _ row: PostgresRow, _ identity: JobIdentity, _ payloadBytesMax: Int
+    ) throws -> DueDelivery {
+        guard let name = try row.get(4, as: String?.self) else {
+            throw InvalidRow(description: "there is no such job")
+        }
+        let type = try JobType(validating: name)
+        guard type.subsystem == identity.subsystem else {
+            throw InvalidRow(description: "its type \(type) does not belong to the subsystem \(identity.subsystem)")
+        }
+        if let flaw = Job.flaw(inKey: identity.key) { throw InvalidRow(description: flaw) }
+        let needsNormalising: Bool = try row.get(13)
+        var payload: String = try row.get(5)
+        // A flaw in one job must not hold up the others: `normalise` discards that job.
+        var (backoff, flaw) = Self.backoff(try row.get(11))
+        let bytes: Int64 = try row.get(14)
+        if needsNormalising, bytes > payloadBytesMax {
+            flaw = JobFlaw(
+                code: "too-large",
+                text:
+                    "the payload has \(bytes) bytes, the limit is \(payloadBytesMax) (limits.payload_bytes); only its beginning "
+                    + "was kept; store large data elsewhere and let the job fetch it")
+            var json = JSONWriter()
+            json.beginObject()
+            json.member("beginning", payload)
+            json.endObject()
+            payload = json.text
+            backoff = nil
+        }
+        return DueDelivery(
+            job: Job(
+                type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
+                correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
+                backoff: backoff, isUrgent: try row.get(12), producer: try row.get(10)),
+            dueAt: try row.get(2), reason: try row.get(3), needsNormalising: needsNormalising, flaw: flaw)
+    }
+
+    private static func backoff(_ text: String?) -> (Backoff?, JobFlaw?) {
+        guard let text else { return (nil, nil) }
+        do throws(InvalidBackoff) {
+            return (try Backoff(parsing: text), nil)
+        } catch {
+            return (nil, JobFlaw(code: "malformed", text: error.description))
+        }
+    }
+
+    /// Normalises payloads from SQL and stores them, and discards jobs that cannot run as given.
+    ///
+    /// - Returns: the jobs that can be published, with their stored payloads. The others have just ended, or another dispatcher
+    ///   normalised them. They are still due and are read again in the next round.
+    package func normalise(_ due: [DueDelivery], term: Int64) async throws -> [DueDelivery] {
+        let open = due.filter(\.needsNormalising)
+        if open.isEmpty { return due }
+        let normalised = open.map { delivery -> (payload: String?, flaw: JobFlaw?) in
+            do throws(InvalidJSON) {
+                return (try RawJSON(delivery.job.payload).text, delivery.flaw)
+            } catch {
+                return (nil, JobFlaw(code: "invalid-json", text: error.description))
+            }
+        }
+        var payloads: [JobIdentity: String] = [:]
+        for row in try await pool.execute(
+            SQL.normalise,
+            [
+                .textArray(open.map { $0.job.type.subsystem }), .textArray(open.map { $0.job.key }),
+                .textArray(normalised.map(\.payload)), .textArray(normalised.map(\.flaw?.code)),
+                .textArray(normalised.map(\.flaw?.text)), .int64(term),
+            ])
+        { payloads[JobIdentity(subsystem: try row.get(0), key: try row.get(1))] = try row.get(2, as: String?.self) }
+        return due.compactMap { delivery in
+            guard delivery.needsNormalising else { return delivery }
+            guard let payload = payloads[delivery.job.identity] else { return nil }
+            var delivery = delivery
+            delivery.job.payload = Array(payload.utf8)
+            delivery.needsNormalising = false
+            return delivery
+        }
+    }
+
+    /// Deletes scheduled rows that cannot become a message, and discards their jobs if they exist.
+    package func discardUnreadable(_ deliveries: [UnreadableDelivery], term: Int64) async throws {
+        if deliveries.isEmpty { return }
+        let subsystems = PostgresValue.textArray(deliveries.map(\.identity.subsystem))
+        let keys = PostgresValue.textArray(deliveries.map(\.identity.key))
+        try await pool.pipeline([
+            (
+                SQL.normalise,
+                [
+                    subsystems, keys, .textArray(deliveries.map { _ in nil }),
+                    .textArray(deliveries.map { _ in "malformed" }), .textArray(deliveries.map(\.reason)), .int64(term),
+                ]
+            ),
+            (SQL.staged, [.int64(term), subsystems, keys, .timestampArray(deliveries.map(\.dueAt))]),
+        ])
+    }
+
+    /// The time until the next scheduled job is due. Nil if there is none.
+    ///
+    /// - Parameter ignoringLocked: the last read found no job. So those that were due then are locked, and do not count.
+    package func nextDue(ignoringLocked: Bool = false) async throws -> Duration? {
+        try await pool.execute(SQL.nextDue, [.bool(ignoringLocked)]).only().get(0, as: Int64?.self).map {
+            .milliseconds(max($0, 0))
+        }
+    }
+
+    /// Deletes the scheduled rows of messages that the broker has confirmed.
+    ///
+    /// - Returns: how many rows were deleted: none if the term has ended.
+    @discardableResult
+    package func staged(_ deliveries: [DueDelivery], term: Int64) async throws -> Int {
+        if deliveries.isEmpty { return 0 }
+        let rows = try await pool.execute(
+            SQL.staged,
+            [
+                .int64(term), .textArray(deliveries.map { $0.job.type.subsystem }),
+                .textArray(deliveries.map { $0.job.key }), .timestampArray(deliveries.map { $0.dueAt }),
+            ])
+        return Int(try rows.only().get(0, as: Int64.self))
+    }
+
+    /// Makes the due jobs of a subsystem due later, so that its full queue does not hold up other subsystems.
+    ///
+    /// - Parameter key: the key of one job; nil for all jobs of the subsystem.
+    package func postpone(_ subsystem: String, key: String? = nil, by pause: Duration, term: Int64) async throws {
+        let batch = 10_000
+        let only: PostgresValue = if let key { .text(key) } else { .null }
+        var count = batch
+        while count == batch {
+            let seconds = pause / .seconds(1)
+            count = try await pool.execute(
+                SQL.postpone, [.int64(term), .text(subsystem), only, .double(seconds), .int64(Int64(batch))]
+            ).affectedRows
+        }
+    }
+
+    /// Adds delayed jobs. A batch can contain a key twice: the second job is a duplicate or a conflict.
+    package func schedule(_ requests: [ScheduleRequest]) async throws -> [ScheduleAnswer] {
+        if requests.isEmpty { return [] }
+        var first: [JobIdentity: Int] = [:]
+        for (index, request) in requests.enumerated() where first[request.job.identity] == nil {
+            first[request.job.identity] = index
+        }
+        let unique = first.values.sorted().map { requests[$0] }
+        var undone: [JobIdentity: ScheduleAnswer] = [:]
+        var made = try await write(unique, &undone)
+        let known = unique.map(\.job.identity).filter { !made.contains($0) && undone[$0] == nil }
+        if try await freeKeys(of: known) > 0 {
+            undone = [:]
+            made.formUnion(try await write(unique.filter { !made.contains($0.job.identity) }, &undone))
+        }
+        let isMade = requests.enumerated().map { index, request in
+            made.contains(request.job.identity) && first[request.job.identity] == index
+        }
+        let taken = requests.indices.filter { !isMade[$0] && undone[requests[$0].job.identity] == nil }
+        var answers = requests.map { undone[$0.job.identity] ?? .scheduled }
+        for (index, answer) in zip(taken, try await compare(taken.map { requests[$0] })) {
+            answers[index] = answer ?? .conflict
+        }
+        // A job that does not wait for what the request names is another job: it could run too early.
+        let repeats = taken.filter { answers[$0] != .conflict && !requests[$0].after.isEmpty }
+        if !repeats.isEmpty {
+            let rows = try await pool.execute(
+                SQL.hasDependencies, Self.dependencyArguments(repeats.map { requests[$0] }))
+            for (index, row) in zip(repeats, rows) where try !row.get(0, as: Bool.self) { answers[index] = .conflict }
+        }
+        return answers
+    }
+
+    /// - Parameter undone: gets the jobs that were deleted again in the same transaction, and why.
+    /// - Returns: the jobs that were added.
+    private func write(
+        _ requests: [ScheduleRequest], _ undone: inout [JobIdentity: ScheduleAnswer]
+    ) async throws -> Set<JobIdentity> {
+        var statements = [(SQL.schedule, Self.scheduleArguments(requests))]
+        let waiting = requests.filter { !$0.after.isEmpty }
+        if !waiting.isEmpty { statements.append((SQL.makeWait, Self.dependencyArguments(waiting))) }
+        let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
+        let upstream = requests.map(\.job.identity).filter(named.contains)
+        if !upstream.isEmpty {
+            statements.append(
+                (SQL.withdrawDependents, [.textArray(upstream.map(\.subsystem)), .textArray(upstream.map(\.key))]))
+        }
+        let jobs = try await pool.pipeline(statements).map { rows in
+            try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }
+        }
+        for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {
+            for job in deleted { undone[job] = answer }
+        }
+        return Set(jobs[0]).subtracting(undone.keys)
+    }
+
+    /// Compares these jobs with the stored ones, without writing anything: duplicate, conflict, or nil if the key is free. A key
+    /// is also free if its job was discarded before it ran.
+    package func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?] {
+        try await compare(documents.map { ScheduleRequest(job: $0.job, payload: $0.payload, delay: .zero) })
+    }
+
+    private func compare(_ requests: [ScheduleRequest]) async throws -> [ScheduleAnswer?] {
+        var answers = [ScheduleAnswer?](repeating: nil, count: requests.count)
+        for (index, row) in try await existingJobs(requests.map { ($0.job, $0.payload) })
+        where row.isSame || !row.isFree {
+            answers[index] = row.isSame ? .duplicate(row.state) : .conflict
+        }
+        return answers
+    }
+
+    private static func scheduleArguments(_ requests: [ScheduleRequest]) -> [PostgresValue] {
+        [
+            .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
+            .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
+            .textArray(requests.map { $0.job.replyTo }), .textArray(requests.map { $0.job.correlationID }),
+            .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
+            .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.job.attemptsMax ?? 0) }),
+            .int64Array(requests.map { $0.delay.milliseconds }),
+            .int64Array(requests.map { $0.job.deadline?.milliseconds }),
+            .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
+        ]
+    }
+}

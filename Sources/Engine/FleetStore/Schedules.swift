@@ -1,0 +1,333 @@
+import FleetModel
+import PostgresClient
+
+/// A schedule: creates a job for each tick of a cron expression in a time zone.
+package struct CronSchedule: Sendable {
+    package var cron: CronRequest
+    /// The type and the options of its jobs. The key is the schedule's name.
+    package var job: Job
+    /// The text of `RawJSON`.
+    package let payload: String
+
+    package static let nameBytesMax = CronRequest.nameBytesMax
+
+    package init(
+        name: String, expression: CronExpression, zone: String = "UTC", type: JobType, payload: String,
+        catchUp: CronCatchUp = .last, overlap: CronOverlap = .allow
+    ) {
+        cron = CronRequest(expression: expression, zone: zone, catchUp: catchUp, overlap: overlap)
+        job = Job(type: type, key: name, payload: Array(payload.utf8))
+        self.payload = payload
+    }
+
+    /// Nil if the document is a single job.
+    package init?(_ document: JobDocument) {
+        guard let cron = document.cron else { return nil }
+        (self.cron, job, payload) = (cron, document.job, document.payload)
+    }
+
+    /// Whether the stored schedule has the same ticks. One with an invalid expression has not.
+    fileprivate func hasTimes(of record: CronRecord) -> Bool {
+        cron.zone == record.zone && (try? CronExpression(record.expression))?.hasSameTicks(as: cron.expression) == true
+    }
+
+    fileprivate func isSame(as record: CronRecord) -> Bool {
+        let given: [String?] = [
+            cron.catchUp.rawValue, cron.overlap.rawValue, job.type.name, job.replyTo, job.correlationID, job.subject,
+            job.backoff?.description,
+        ]
+        let stored: [String?] = [
+            record.catchUp, record.overlap, record.type, record.replyTo, record.correlationID, record.subject,
+            record.backoff,
+        ]
+        return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
+            && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
+            && (job.attemptsMax, job.deadline, job.isUrgent) == (record.attemptsMax, record.deadline, record.isUrgent)
+    }
+}
+
+/// A schedule as the ledger has it. Times are ISO 8601 in UTC.
+package struct CronRecord: Sendable {
+    package let name, expression, zone, type, payload, catchUp, overlap: String
+    package let replyTo, correlationID, subject, backoff: String?
+    package let attemptsMax: Int?
+    package let deadline: Duration?
+    package let isUrgent: Bool
+    package let paused: Bool
+    /// Why the leader has paused it.
+    package let fault: String?
+    package let nextAt: String
+    package let lastAt: String?
+    /// The job that its due tick waits for, as `SUBSYSTEM/KEY`.
+    package let waitsFor: String?
+    /// Whether no leader has been able to handle its due tick for ``CronProblem/overdueAfter``.
+    package let isOverdue: Bool
+    /// How many ticks it has skipped since it was added.
+    package let skipped: Int
+
+    /// `paused`, `invalid`, `overdue`, `waiting` or `active`.
+    package var state: String {
+        if paused { return fault == nil ? "paused" : "invalid" }
+        return isOverdue ? "overdue" : waitsFor == nil ? "active" : "waiting"
+    }
+
+    /// What it does and its state, for people. The payload and the times are left to the caller.
+    package var facts: [(String, String)] {
+        let facts: [(String, String?)] = [
+            ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", expression),
+            ("zone", zone),
+            ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
+            ("deadline", deadline.map(Backoff.text)), ("attempts", attemptsMax.map { String($0) }),
+            ("backoff", backoff),
+            ("urgent", isUrgent ? "yes" : nil), ("reply to", replyTo), ("correlation id", correlationID),
+            ("subject", subject),
+        ]
+        return facts.compactMap { name, value in value.map { (name, $0) } }
+    }
+
+    fileprivate init(_ row: PostgresRow) throws {
+        (name, expression, zone) = try (row.get("name"), row.get("expression"), row.get("zone"))
+        (type, payload) = try (row.get("type"), row.get("payload"))
+        (catchUp, overlap) = try (row.get("catch_up"), row.get("overlap"))
+        (replyTo, correlationID) = try (row.get("reply_to"), row.get("correlation_id"))
+        (subject, backoff, isUrgent) = try (row.get("subject"), row.get("backoff"), row.get("urgent"))
+        let attempts = Int(try row.get("attempts_max", as: Int32.self))
+        attemptsMax = attempts == 0 ? nil : attempts
+        deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
+        (paused, fault, waitsFor) = try (row.get("paused"), row.get("fault"), row.get("waits_for"))
+        nextAt = try row.get("next_at", as: PostgresTimestamp.self).iso8601
+        lastAt = try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601
+        isOverdue = try row.get("late_seconds", as: Double.self) >= CronProblem.overdueAfter / .seconds(1)
+        skipped = Int(try row.get("skipped", as: Int64.self))
+    }
+}
+
+/// What storing a schedule did.
+package struct CronPutAnswer: Sendable {
+    /// False if the ledger already had the same schedule.
+    package let isChanged: Bool
+    package let nextAt: String
+    package let isPaused: Bool
+    /// The due ticks that were skipped because the times changed.
+    package let skipped: Int
+
+    /// What the caller may not expect. Nil if there is nothing to say.
+    package var remark: String? {
+        let parts: [String?] = [
+            isChanged ? nil : "the schedule is unchanged", isPaused ? "it stays paused" : nil,
+            skipped == 0 ? nil : "due ticks of its former times were skipped: \(skipped)",
+        ]
+        let text = parts.compactMap(\.self).joined(separator: "; ")
+        return text.isEmpty ? nil : text
+    }
+}
+
+/// The answer to a request to run a schedule now.
+package struct CronRunAnswer: Sendable, Equatable {
+    package enum Outcome: String, Sendable {
+        case scheduled
+        /// A run with this id exists.
+        case duplicate
+        /// Another producer's job has the key of the run.
+        case conflict
+        /// The schedule allows no overlap, and an earlier job has not ended.
+        case overlap
+    }
+
+    package let outcome: Outcome
+    /// The job of the run, or the one that is in the way.
+    package let job: JobIdentity
+
+    package static let idRule = "the id of a run must be 1 to 64 letters, digits, '_', '.' or '-'"
+
+    package static func isID(_ text: String) -> Bool {
+        (1...64).contains(text.utf8.count)
+            && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_.-".contains($0)) }
+    }
+}
+
+/// A tick that created no job.
+package struct SkippedTick: Sendable, Equatable {
+    package enum Reason: String, Sendable, CaseIterable {
+        case missed, overlap, paused, changed
+        case keyTaken = "key-taken"
+    }
+
+    /// ISO 8601 in UTC.
+    package let tick: String
+    package let reason: Reason
+    /// The job that was in the way.
+    package let job: JobIdentity?
+
+    /// How many of them the ledger keeps for each schedule.
+    package static let keptMax = 1_000
+}
+
+extension SkippedTick.Reason {
+    /// Completes "The tick was skipped because …".
+    package func explanation(job: JobIdentity?) -> String {
+        let job = job?.description ?? "another job"
+        return switch self {
+        case .missed: "no dispatcher handled it in time"
+        case .overlap: "\(job) had not ended"
+        case .paused: "the schedule was paused"
+        case .changed: "the times of the schedule changed while it was due"
+        case .keyTaken: "another producer had used the key \(job)"
+        }
+    }
+}
+
+/// A schedule that raises an alarm.
+package struct CronProblem: Sendable, Equatable {
+    package let name: String
+    /// Nil unless it is overdue.
+    package let overdueSeconds: Double?
+    /// Whether it has just skipped a tick: see `gaia.cron_status`.
+    package let isSkipping: Bool
+    /// Whether the leader has paused it.
+    package let isInvalid: Bool
+    /// Whether a tick that was due more than an hour ago waits for an earlier job.
+    package let isBehind: Bool
+
+    package static let overdueAfter: Duration = .seconds(60)
+}
+
+/// A time zone that the database does not know.
+package struct UnknownZone: Error, Sendable, CustomStringConvertible {
+    package let zone: String
+    /// The known zone with the most similar name.
+    package let closest: String?
+    package var description: String {
+        let hint =
+            closest.map { "did you mean \($0)?" }
+            ?? "use a name such as UTC or Europe/Berlin (to list them: select name from pg_timezone_names)"
+        return "the database does not know the time zone '\(zone)'; \(hint)"
+    }
+}
+
+extension FleetStore {
+    /// Adds a schedule, or changes the one of this name. Applications do this at each start, so the same schedule changes nothing.
+    /// A changed one stays paused, and keeps its due ticks unless its times change.
+    @discardableResult
+    package func put(_ schedule: CronSchedule) async throws -> CronPutAnswer {
+        let (job, cron) = (schedule.job, schedule.cron)
+        if let stored = try await self.schedule(named: job.key), schedule.isSame(as: stored) {
+            return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
+        }
+        let clock = try await pool.execute(SQL.zoneNow, [.text(cron.zone)])
+        guard let text = try clock.first?.get(0, as: String.self), let now = CivilMinute(text),
+            let first = cron.expression.next(after: now)
+        else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
+        func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
+        return try await pool.withTransaction { session in
+            var movesTicks = false
+            if try await !session.execute(SQL.cronLock, [.text(job.key)]).isEmpty {
+                let stored = try await CronRecord(session.execute(SQL.cronShow, [.text(job.key)]).only())
+                movesTicks = !schedule.hasTimes(of: stored)
+            }
+            let skipped = movesTicks ? try await skipDueTicks(of: job.key, session) : 0
+            let values: [PostgresValue] = [
+                .text(job.key), .text(cron.expression.description), .text(cron.zone), .text(job.type.name),
+                .text(schedule.payload), .text(cron.catchUp.rawValue), .text(cron.overlap.rawValue),
+                .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), optional(job.replyTo),
+                optional(job.correlationID), optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
+                job.deadline.map { .int64($0.milliseconds) } ?? .null, optional(job.backoff?.description),
+                .bool(job.isUrgent),
+            ]
+            let row = try await session.execute(SQL.cronPut, values).only()
+            return CronPutAnswer(
+                isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
+                skipped: skipped)
+        }
+    }
+
+    /// The zone with the most similar name. Also finds a zone if only its city was given.
+    private func zone(like name: String) async throws -> String? {
+        let names: [String] = try await pool.execute(SQL.zoneNames, []).map { try $0.get(0) }
+        if let closest = names.closest(to: name) { return closest }
+        func city(_ zone: String) -> String { zone.split(separator: "/").last?.lowercased() ?? "" }
+        guard let meant = names.map(city).closest(to: city(name)) else { return nil }
+        return names.first { city($0) == meant }
+    }
+
+    /// Schedules in the order of their names, beginning after `name`.
+    package func schedules(after name: String = "", atMost limit: Int = .max) async throws -> [CronRecord] {
+        try await pool.execute(SQL.cronPage, [.text(name), .int64(Int64(limit))]).map(CronRecord.init)
+    }
+
+    package func schedule(named name: String) async throws -> CronRecord? {
+        try await pool.execute(SQL.cronShow, [.text(name)]).first.map(CronRecord.init)
+    }
+
+    /// The latest skipped ticks of a schedule, newest first.
+    package func skippedTicks(of name: String, atMost limit: Int = SkippedTick.keptMax) async throws -> [SkippedTick] {
+        try await pool.execute(SQL.cronSkips, [.text(name), .int64(Int64(limit))]).map { row in
+            SkippedTick(
+                tick: try row.get(0, as: PostgresTimestamp.self).iso8601, reason: try Self.word(row.get(1)),
+                job: try row.get(2, as: String?.self).map(Self.identity(ofScheduled:)))
+        }
+    }
+
+    func scheduleProblems() async throws -> [CronProblem] {
+        let values: [PostgresValue] = [
+            .double(CronProblem.overdueAfter / .seconds(1)), .int64(Int64(FleetOverview.countMax)),
+        ]
+        return try await pool.execute(SQL.cronProblems, values).map { row in
+            try CronProblem(
+                name: row.get(0), overdueSeconds: row.get(1), isSkipping: row.get(2), isInvalid: row.get(3),
+                isBehind: row.get(4))
+        }
+    }
+
+    /// Creates a job of a schedule now, also if the schedule is paused. Its next tick stays.
+    ///
+    /// - Parameter id: becomes part of the job's key, so a repeat creates no second job. See ``CronRunAnswer/isID(_:)``.
+    /// - Returns: nil if there is no schedule with this name.
+    package func runSchedule(_ name: String, id: String, ignoresOverlap: Bool = false) async throws -> CronRunAnswer? {
+        try await pool.execute(SQL.cronRun, [.text(name), .text(id), .bool(ignoresOverlap)]).first.map { row in
+            try CronRunAnswer(outcome: Self.word(row.get(0)), job: Self.identity(ofScheduled: row.get(1)))
+        }
+    }
+
+    /// - Returns: false if there is no schedule with this name.
+    package func removeSchedule(_ name: String) async throws -> Bool {
+        try await !pool.execute(SQL.cronRemove, [.text(name)]).isEmpty
+    }
+
+    /// - Parameter fault: why the leader pauses it. A changed schedule ends such a pause.
+    /// - Returns: false if there is no schedule with this name.
+    package func pauseSchedule(_ name: String, _ isPaused: Bool, fault: String? = nil) async throws -> Bool {
+        try await !pool.execute(SQL.cronPause, [.text(name), .bool(isPaused), fault.map { .text($0) } ?? .null]).isEmpty
+    }
+
+    /// Reads `SUBSYSTEM/KEY`.
+    static func identity(ofScheduled job: String) -> JobIdentity {
+        let subsystem = job.utf8.prefix { $0 != UInt8(ascii: "/") }
+        return JobIdentity(
+            subsystem: String(decoding: subsystem, as: UTF8.self),
+            key: String(decoding: job.utf8.dropFirst(subsystem.count + 1), as: UTF8.self))
+    }
+
+    static func word<Word: RawRepresentable<String>>(_ text: String) throws -> Word {
+        guard let word = Word(rawValue: text) else { throw UnknownCronWord(text: text) }
+        return word
+    }
+}
+
+/// The ledger has answered with a word of a newer release.
+private struct UnknownCronWord: Error, CustomStringConvertible {
+    let text: String
+    var description: String { "this program does not know '\(text)' for a schedule; upgrade it" }
+}
+
+extension FleetStore {
+    /// Does the periodic work for classes, and returns the time until it is due again.
+    package func tickUsability(term: Int64) async throws -> Duration { try await tick(SQL.usabilityTick, term) }
+
+    /// Enqueues jobs that embed memories, and returns the time until it is due again.
+    package func tickMemory(term: Int64) async throws -> Duration { try await tick(SQL.memoryTick, term) }
+
+    private func tick(_ statement: PostgresStatement, _ term: Int64) async throws -> Duration {
+        .milliseconds(try await pool.execute(statement, [.int64(term)]).first?.get(0, as: Int.self) ?? 1_000)
+    }
+}

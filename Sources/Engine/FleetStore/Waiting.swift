@@ -1,0 +1,34 @@
+import FleetModel
+import PostgresClient
+
+extension FleetStore {
+    /// Adds a waiter, so that the job's result is also sent to its queue, unless the job has already ended.
+    ///
+    /// - Returns: the job's state, or nil if it is not stored yet. Unless the state is final, the result will be sent.
+    package func addWaiter(_ waiter: Waiter) async throws -> JobState? {
+        if let state = try await note(waiter) { return state }
+        // There was no row to lock, so the job may have been claimed and completed meanwhile. Now that the waiter is stored,
+        // either this call finds the job, or the job's completion finds the waiter.
+        return try await note(waiter)
+    }
+
+    /// Removes a waiter.
+    package func removeWaiter(_ waiter: Waiter) async throws {
+        _ = try await pool.execute(SQL.unwait, Self.arguments(waiter))
+    }
+
+    private func note(_ waiter: Waiter) async throws -> JobState? {
+        guard let row = try await pool.execute(SQL.wait, Self.arguments(waiter)).first else { return nil }
+        let name: String = try row.get(0)
+        guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
+        return state
+    }
+
+    private static func arguments(_ waiter: Waiter) -> [PostgresValue] {
+        [
+            .text(waiter.identity.subsystem), .text(waiter.identity.key),
+            waiter.replyTo.map(PostgresValue.text) ?? .null,
+            .text(waiter.correlationID),
+        ]
+    }
+}

@@ -1,0 +1,131 @@
+import FleetClient
+import FleetModel
+import Synchronization
+
+/// Records the jobs that your code sends. Pass its ``client`` to the code in place of a client for the broker.
+///
+/// ```swift
+/// let recorder = JobRecorder()
+/// try await signUp("Ada", recorder.client)
+/// #expect(try recorder.parameters(of: Greet.self).map(\.name) == ["Ada"])
+/// ```
+///
+/// Keys work as in the fleet. A repeat is not recorded again, and gets the result of the first job. A different job with the same key
+/// is not recorded either, and its result is the rejection `conflict`.
+package struct JobRecorder: Sendable {
+    /// It checks jobs and calls middleware like any other client. You do not have to run it.
+    package let client: FleetClient
+    private let transport: RecordingTransport
+
+    /// - Parameters:
+    ///   - runner: runs a job when your code first waits for its result, after the jobs in its `after`. The time limit of that wait and
+    ///     the job's delay are ignored. If the job would be blocked or stay waiting, the wait ends at once with `timedOut`.
+    ///   - middleware: the same as for your real client.
+    package init(runner: JobRunner = JobRunner([]), middleware: [any JobMiddleware] = []) {
+        transport = RecordingTransport(runner)
+        client = FleetClient(transport: transport, name: "test", middleware: middleware)
+    }
+
+    /// The jobs that the fleet would run, in the order in which they were sent, with their keys, options and delays.
+    package var jobs: [JobDocument] { transport.jobs }
+
+    /// The schedules, sorted by name. They create no jobs here.
+    package var schedules: [JobDocument] { transport.schedules }
+
+    /// The parameters of the jobs of one type, decoded as a worker decodes them.
+    package func parameters<Parameters: JobParameters>(of _: Parameters.Type) throws -> [Parameters] {
+        try jobs.filter { $0.job.type == Parameters.type }.map {
+            try PayloadCoding.decode(Parameters.self, from: $0.job.payload)
+        }
+    }
+}
+
+private final class RecordingTransport: JobTransport {
+    private struct State {
+        var jobs: [JobDocument] = []
+        var schedules: [ExactText: JobDocument] = [:]
+        var byIdentity: [JobIdentity: JobDocument] = [:]
+        /// All handles of a job share one run.
+        var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
+    }
+
+    private let runner: JobRunner
+    private let state = Mutex(State())
+
+    init(_ runner: JobRunner) { self.runner = runner }
+
+    var jobs: [JobDocument] { state.withLock { $0.jobs } }
+
+    var schedules: [JobDocument] { state.withLock { $0.schedules.values.sorted { $0.job.key < $1.job.key } } }
+
+    func put(schedule: JobDocument) { state.withLock { $0.schedules[ExactText(schedule.job.key)] = schedule } }
+
+    func run() async {
+        let (never, continuation) = AsyncStream<Never>.makeStream()
+        for await _ in never {}
+        continuation.finish()
+    }
+
+    func send(_ documents: [JobDocument]) -> [PendingResult] {
+        documents.map { document -> PendingResult in
+            let first = record(document)
+            guard first.job.type == document.job.type, RawJSON.areSame(first.payload, document.payload) else {
+                return { _ in
+                    throw FleetClientError.rejected(
+                        first.job.identity, reason: "conflict",
+                        message: "the key already belongs to a job with another type or payload; use a new key")
+                }
+            }
+            return { _ in try await self.result(of: first)?.document }
+        }
+    }
+
+    /// - Returns: the first job with this key.
+    private func record(_ document: JobDocument) -> JobDocument {
+        state.withLock { state in
+            if let first = state.byIdentity[document.job.identity] { return first }
+            state.byIdentity[document.job.identity] = document
+            state.jobs.append(document)
+            return document
+        }
+    }
+
+    /// Runs the job's upstream jobs, and then the job.
+    ///
+    /// - Parameter downstream: the jobs that led here.
+    /// - Returns: nil if the job would wait: an upstream job was not sent, or blocks it.
+    private func result(of document: JobDocument, downstream: Set<JobIdentity> = []) async throws -> JobResult? {
+        let job = document.job
+        if downstream.contains(job.identity) {
+            throw FleetClientError.invalid("\(job.identity) would wait for itself; remove the cycle from 'after'")
+        }
+        var results: [UpstreamResult] = []
+        if state.withLock({ $0.runs[job.identity] == nil }) {
+            for upstream in document.after {
+                guard let result = try await result(of: upstream, downstream: downstream.union([job.identity])),
+                    result.state == .succeeded || upstream.always
+                else { return nil }
+                results.append(result)
+            }
+        }
+        let run = state.withLock { [results] state -> Task<JobResult, any Error> in
+            if let run = state.runs[job.identity] { return run }
+            let run = Task { [runner] in try await runner.run(job, RecordedWorkflows(upstream: results)).result }
+            state.runs[job.identity] = run
+            return run
+        }
+        return try await run.value
+    }
+
+    private func result(of upstream: Upstream, downstream: Set<JobIdentity>) async throws -> UpstreamResult? {
+        let job = try Upstream.identity(upstream.job)
+        guard let document = state.withLock({ $0.byIdentity[job] }) else { return nil }
+        do {
+            return try await result(of: document, downstream: downstream).map {
+                UpstreamResult(job: job, state: $0.state, output: $0.output.map(RawJSON.init(unchecked:)))
+            }
+        } catch FleetClientError.rejected {
+            return UpstreamResult(job: job, state: .discarded, output: nil)
+        }
+    }
+}

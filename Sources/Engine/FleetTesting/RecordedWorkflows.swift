@@ -1,0 +1,73 @@
+import FleetModel
+import Synchronization
+
+/// A job that a handler has enqueued with `context.enqueue`.
+package struct EnqueuedJob: Sendable, Equatable {
+    package let job: Job
+    /// The jobs that it waits for.
+    package let after: [Upstream]
+    /// The job that waits for it, as `SUBSYSTEM/KEY`.
+    package let before: String?
+    /// Whether any end of it is enough for the job in ``before``.
+    package let always: Bool
+
+    /// Its parameters, decoded as a worker decodes them.
+    package func parameters<Parameters: JobParameters>(as type: Parameters.Type) throws -> Parameters {
+        try PayloadCoding.decode(type, from: job.payload)
+    }
+}
+
+extension UpstreamResult {
+    /// An upstream job that has succeeded with this output.
+    ///
+    /// - Parameter job: `SUBSYSTEM/KEY`.
+    package static func succeeded(_ job: String, output: some Encodable) throws -> UpstreamResult {
+        try UpstreamResult(
+            job: Upstream.identity(job), state: .succeeded, output: RawJSON(PayloadCoding.encode(output)))
+    }
+
+    /// An upstream job that has ended in another way. A handler sees such jobs only with `always`.
+    package static func failed(_ job: String, state: JobState = .discarded) throws -> UpstreamResult {
+        UpstreamResult(job: try Upstream.identity(job), state: state, output: nil)
+    }
+}
+
+/// Takes the place of the ledger for the attempts of one job.
+final class RecordedWorkflows: JobWorkflows {
+    private let results: [UpstreamResult]
+    private let recorded = Mutex<(jobs: [EnqueuedJob], documents: [JobIdentity: JobDocument])>(([], [:]))
+
+    init(upstream: [UpstreamResult]) { results = upstream.sorted { $0.job < $1.job } }
+
+    var enqueued: [EnqueuedJob] { recorded.withLock { $0.jobs } }
+
+    func enqueue(
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by _: JobContext
+    ) throws {
+        try recorded.withLock { recorded in
+            // A copy, because the ledger takes all jobs or none.
+            var changed = recorded
+            for document in jobs {
+                let (job, payload) = (document.job, document.payload)
+                do {
+                    _ = try JobDocument(
+                        Array(JobDocument(job: job, payload: payload, delay: nil, after: after).line.utf8))
+                } catch {
+                    throw WorkflowError.invalid("\(error)")
+                }
+                if let first = changed.documents[job.identity] {
+                    if first.job.type == job.type, RawJSON.areSame(first.payload, payload) { continue }
+                    throw WorkflowError.invalid(
+                        "the key '\(job.key)' belongs to another job; use another key for this job")
+                }
+                changed.documents[job.identity] = document
+                changed.jobs.append(EnqueuedJob(job: job, after: after, before: next?.description, always: always))
+            }
+            recorded = changed
+        }
+    }
+
+    func upstreams(of _: JobIdentity, from first: JobIdentity?, atMost count: Int) -> [UpstreamResult] {
+        Array(results.drop { result in first.map { result.job < $0 } ?? false }.prefix(count))
+    }
+}

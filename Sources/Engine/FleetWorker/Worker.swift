@@ -1,0 +1,323 @@
+import AMQPClient
+import CoreMetrics
+import FleetBroker
+import FleetCoordination
+import FleetModel
+import FleetObservability
+import FleetStore
+import Logging
+import PostgresClient
+import ServiceLifecycle
+import Synchronization
+import Tracing
+
+/// A worker: runs jobs with the given handlers until it is stopped, then drains.
+///
+/// ```swift
+/// let worker = Worker(configuration, definitions: [greet], logger: logger)
+/// try await ServiceGroup(services: [worker], gracefulShutdownSignals: [.sigterm, .sigint], logger: logger).run()
+/// ```
+///
+/// On a graceful shutdown it stops consuming and lets jobs run until `configuration.drain` is over. Then it cancels the others
+/// and returns them to the broker, which uses no attempt. It writes all outcomes, releases its lease and returns. Even if
+/// database or broker are unreachable, this takes at most ten seconds longer than the drain time.
+///
+/// ``WorkerCore`` makes the decisions. This class performs them: it has the connections to broker and database, and runs the
+/// handlers.
+package final class Worker: Service {
+    let configuration: WorkerConfiguration
+    /// By type name, or by subsystem for one that takes all its types.
+    let definitions: [String: JobDefinition]
+    let subsystems: [String]
+    let logger: Logger
+    let pool: PostgresPool
+    package let store: FleetStore
+    let publisher: AMQPPublisher
+    let consumer: AMQPConsumer
+    let controlMessages: PostgresListener
+    private let liveness: LivenessLock
+    let locks: LockClient
+    let limits: LimitClient
+    let workflows: LedgerWorkflows
+    let brokerHints = BrokerHints()
+
+    struct State {
+        /// Nil until the worker is registered.
+        var core: WorkerCore?
+        var end: WorkerCore.End?
+        /// When the core last returned messages to the broker.
+        var returnedAt: ContinuousClock.Instant?
+    }
+    let state = Mutex(State())
+    /// Finishes when the core has ended.
+    let coreEnded = AsyncStream<Never>.makeStream()
+    /// Handlers that have ended and are about to be reported to the core.
+    let endedHandlers = Mutex<[WorkerCore.Event]>([])
+    let databaseErrors = Mutex(DatabaseErrors())
+
+    /// What this worker has done since it started.
+    package let counters = WorkerCounters()
+    let jobMetrics: JobMetrics
+    let tracing: WorkerTracing?
+    let retryLines = Mutex(LogRateLimiter())
+    let parkingLines = Mutex(LogRateLimiter())
+    let publishing = LinkStatus(role: "publish", part: "worker")
+    let consuming = LinkStatus(role: "consume", part: "worker")
+    let consumerCheck: ConsumerCheck
+    let databaseRecord = DatabaseRecord()
+    /// When the broker last confirmed a message.
+    let lastConfirmed = Mutex<ContinuousClock.Instant?>(nil)
+    private let onReady: @Sendable () -> Void
+
+    /// How long each connection can take to close.
+    private static let closeLimit: Duration = .seconds(2)
+
+    /// - Parameters:
+    ///   - metrics: counts the worker's jobs; nil for the factory of the process.
+    ///   - tracer: traces the worker's jobs; nil for the tracer of the process.
+    ///   - onReady: called once, when the first deliveries can arrive.
+    package init(
+        _ configuration: WorkerConfiguration, definitions: [JobDefinition], logger: Logger,
+        metrics: (any MetricsFactory)? = nil, tracer: (any Tracer)? = nil,
+        onReady: @escaping @Sendable () -> Void = {}
+    ) {
+        let metrics = metrics ?? MetricsSystem.factory
+        jobMetrics = JobMetrics(metrics, types: definitions.map(\.type))
+        tracing = WorkerTracing(tracer ?? InstrumentationSystem.tracer)
+        var byName: [String: JobDefinition] = [:]
+        for definition in definitions {
+            let takesAll = configuration.mode == .intake && definition.type != SessionTask.type
+            let previous = byName.updateValue(
+                definition, forKey: takesAll ? definition.type.subsystem : definition.type.name)
+            precondition(previous == nil, "two handlers for \(definition.type)")
+        }
+        self.configuration = configuration
+        self.definitions = byName
+        self.logger = logger
+        self.onReady = onReady
+        subsystems = Set(definitions.map(\.type.subsystem)).sorted()
+        let topology = FleetBroker.topology(subsystems: subsystems)
+        var amqp = configuration.amqp
+        amqp.retriesFirstLogin = true
+        amqp.closeTimeout = Self.closeLimit
+        amqp.connectionName = "\(configuration.name) publishing"
+        // Only the consumer declares job queues, because it notices if one was lost.
+        publisher = AMQPPublisher(
+            configuration: amqp, topology: FleetBroker.topology(subsystems: []), logger: logger,
+            onEvent: { [publishing] in publishing.note($0) })
+        amqp.connectionName = "\(configuration.name) consuming"
+        consumer = AMQPConsumer(
+            configuration: amqp,
+            subscriptions: subsystems.flatMap { subsystem in
+                [FleetBroker.urgentQueue(subsystem), FleetBroker.jobsQueue(subsystem)].map {
+                    AMQPSubscription(
+                        queue: $0,
+                        prefetch: configuration.prefetch(of: subsystem, slots: configuration.slotCount(of: subsystem)),
+                        consumerTag: configuration.name)
+                }
+            },
+            topology: topology, logger: logger,
+            onEvent: { [brokerHints, consuming, subsystems] event in
+                consuming.note(event)
+                switch event {
+                case .consumerCancelled(let queue): brokerHints.doubt([FleetBroker.subsystem(ofQueue: queue)])
+                case .disconnected: brokerHints.doubt(subsystems)
+                default: break
+                }
+            })
+        consumerCheck = ConsumerCheck(amqp)
+        var database = configuration.database
+        database.retriesFirstLogin = true
+        database.closeTimeout = Self.closeLimit
+        // Give up early: while a request waits for a connection, so do its messages, which other workers could run.
+        database.acquireTimeout = min(database.acquireTimeout, configuration.lease / Lease.renewals)
+        // One job whose row is locked must not block the others of its batch.
+        database.lockTimeout = min(database.lockTimeout, .seconds(1))
+        var pooled = FleetStore.keyed(database)
+        // Handlers use this pool too. If the database hangs, they must still end before the lease does.
+        pooled.waitsAfterCancellation = false
+        let took = Timer(label: "gaia_database_seconds", dimensions: [("part", "worker")], factory: metrics)
+        pool = PostgresPool(
+            configuration: pooled, logger: logger,
+            onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
+        store = FleetStore(pool: pool)
+        liveness = LivenessLock(database: database, lease: configuration.lease, logger: logger)
+        locks = LockClient(store: store, database: database, logger: logger)
+        workflows = LedgerWorkflows(store: store)
+        limits = LimitClient(store: store, worker: configuration.name, logger: logger)
+        database.applicationName = "gaia control"
+        controlMessages = PostgresListener(
+            configuration: database,
+            channels: [FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel], logger: logger)
+    }
+
+    // MARK: Starting and stopping
+
+    package func run() async throws {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            group.addTask { try await self.pool.run() }
+            do {
+                try await store.awaitReady(
+                    configuration.database, limit: configuration.startWait, logger: logger)
+                try await FleetBroker.awaitReady(
+                    configuration.amqp, FleetBroker.topology(subsystems: subsystems), limit: configuration.startWait,
+                    logger: logger)
+                try await limits.prepare()
+                // Read the pauses first, so that no paused job starts.
+                let pauses = try await currentPauses()
+                try await register()
+                try await store.remember(reportedDefinitions)
+                feed(.paused(pauses))
+            } catch {
+                await pool.close()
+                group.cancelAll()
+                throw error
+            }
+            try await serve()
+            try await group.waitForAll()
+        }
+        if case .overrun(let count) = state.withLock(\.end) { throw HandlersOverrun(count: count) }
+    }
+
+    var registration: WorkerRegistration {
+        WorkerRegistration(
+            name: configuration.name, host: configuration.host, processID: configuration.processID,
+            subsystems: subsystems, slots: subsystems.reduce(0) { $0 + configuration.slotCount(of: $1) },
+            mode: configuration.mode, release: configuration.release, definitions: reportedDefinitions)
+    }
+
+    /// The definitions, without those that take all types of a subsystem.
+    private var reportedDefinitions: [JobDefinition] { definitions.filter { $0 == $1.type.name }.map(\.value) }
+
+    /// Registers the worker and takes its liveness lock, before it claims anything.
+    private func register() async throws {
+        var asked = ContinuousClock.now
+        let owner = try await liveness.take {
+            asked = .now
+            return try await store.register(registration, lease: configuration.lease)
+        }
+        var settings = WorkerCore.Settings(
+            slots: Dictionary(uniqueKeysWithValues: subsystems.map { ($0, configuration.slotCount(of: $0)) }),
+            lease: configuration.lease, drain: configuration.drain)
+        settings.fixed = Set(configuration.slotLimits.keys)
+        settings.lendsSlots = configuration.lendsSlots
+        settings.retryAgeMax = configuration.retryAgeMax
+        let core = WorkerCore(settings, owner: owner, askedAt: asked, now: .now, seed: .random(in: 0 ... .max))
+        state.withLock { $0.core = core }
+    }
+
+    private enum Part { case ended, other }
+
+    private func serve() async throws {
+        // This task is not in the group, because a cancelled worker still needs ticks to drain.
+        let clock = Task {
+            while !Task.isCancelled {
+                // Cancellation ends the sleep and then the loop.
+                try? await Task.sleep(for: .milliseconds(100))
+                feed(.tick)
+            }
+        }
+        defer { clock.cancel() }
+        try await withThrowingTaskGroup(of: Part.self) { group in
+            func add(_ body: @escaping @Sendable () async throws -> Void) {
+                group.addTask {
+                    try await body()
+                    return .other
+                }
+            }
+            add { try await self.publisher.run() }
+            add { try await self.consumer.run() }
+            add { await self.liveness.keep() }
+            add { await self.locks.run(worker: self.liveness.worker) { self.feed(.fenced($0)) } }
+            add { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } }
+            add { await self.receive() }
+            add { try await self.controlMessages.run() }
+            add { await self.followControlMessages() }
+            add { await self.reportProgress() }
+            add { await self.compareWithLedger() }
+            add {
+                // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
+                try? await gracefulShutdown()
+                self.stop(immediately: Task.isCancelled)
+            }
+            group.addTask {
+                // A separate task, because a cancelled worker drains too.
+                await Task { for await _ in self.coreEnded.stream {} }.value
+                await self.close()
+                return .ended
+            }
+            logger.info(
+                "\(configuration.mode == .intake ? "intake" : "worker") \(configuration.name) serves \(definitions.keys.sorted().joined(separator: ", "))"
+            )
+            onReady()
+            // If a task throws, the group cancels the others, and the worker drains.
+            while let part = try await group.next() {
+                if part == .ended { group.cancelAll() }
+            }
+        }
+    }
+
+    private func stop(immediately: Bool) {
+        let count = state.withLock { $0.core?.running.active ?? 0 }
+        logger.info("draining: waiting for \(count) running jobs, at most \(immediately ? .zero : configuration.drain)")
+        feed(.stop(immediately: immediately))
+    }
+
+    /// Closes all connections at the same time. Each has its own time limit.
+    private func close() async {
+        locks.end()
+        limits.end()
+        async let consumer: Void = consumer.close()
+        async let publisher: Void = publisher.close()
+        async let controlMessages: Void = controlMessages.close()
+        async let liveness: Void = liveness.close()
+        async let pool: Void = pool.close()
+        _ = await (consumer, publisher, controlMessages, liveness, pool)
+        let done = counters.values
+        let end = state.withLock(\.end)
+        if end == .timedOut {
+            logger.error(
+                "stopped before all results were written and published; their jobs are delivered to other workers again"
+            )
+        }
+        logger.info(
+            "drained: \(done.succeeded) succeeded, \(done.retried) retried, \(done.discarded) discarded, \(done.rejected) rejected"
+        )
+    }
+
+    // MARK: Receiving
+
+    private func receive() async {
+        for await batch in consumer.deliveries {
+            consumerCheck.noteDeliveries(batch)
+            var arrivals: [Arrival] = []
+            var refusals: [RejectedDelivery] = []
+            arrivals.reserveCapacity(batch.count)
+            for delivery in batch {
+                do throws(Rejection) {
+                    arrivals.append(
+                        try Arrival(
+                            delivery, definitions: definitions, metrics: jobMetrics,
+                            payloadBytesMax: configuration.payloadBytesMax))
+                } catch {
+                    if let marker = QueueMarker(delivery) {
+                        brokerHints.add(marker)
+                        consumer.acknowledge([delivery.tag])
+                    } else {
+                        refusals.append(RejectedDelivery(delivery, error))
+                    }
+                }
+            }
+            if !refusals.isEmpty { feed(.refused(refusals)) }
+            if !arrivals.isEmpty { feed(.arrived(arrivals)) }
+        }
+    }
+}
+
+/// The lease has ended, but handlers still run, and other workers may run the same jobs. The process must exit to stop them.
+package struct HandlersOverrun: Error, Sendable, CustomStringConvertible {
+    package let count: Int
+    package var description: String {
+        "the worker has lost its lease, and \(count) handlers ignore their cancellation; the process must exit to stop them"
+    }
+}

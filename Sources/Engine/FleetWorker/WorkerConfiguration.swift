@@ -1,0 +1,122 @@
+import AMQPClient
+import FleetModel
+import FleetStore
+import FoundationEssentials
+import PostgresClient
+
+/// How a worker connects to its servers, and how many jobs it runs at once.
+@dynamicMemberLookup
+package struct WorkerConfiguration: Sendable {
+    package var amqp: AMQPConfiguration
+    package var database: PostgresConfiguration
+    /// Shown in tables, logs and events.
+    package var name: String
+    package var host: String
+    package var processID: Int32 = ProcessInfo.processInfo.processIdentifier
+    /// Can be used as properties of this type: `configuration.lease`.
+    package var settings = WorkerSettings()
+    package var shared = SharedSettings()
+    /// How many resources a subsystem has, if each of its jobs needs one, such as a browser tab. The slots of such a subsystem
+    /// are not lent. Each of its two queues delivers at most this many jobs.
+    package var slotLimits: [String: Int] = [:]
+    /// Whether the process exits with status 70 when handlers ignore their cancellation until the lease has ended. Other workers
+    /// may run their jobs then, and only exiting stops them. If false, ``Worker/run()`` throws ``HandlersOverrun``, and the
+    /// caller must end the process.
+    package var exitsOnOverrun = true
+
+    /// Problems of subsystems, by subsystem. Read at each renewal of the lease, shown by `gaia status`.
+    package var notices: @Sendable () -> [String: [String]] = { [:] }
+    /// What subsystems have in use, such as browsers, by subsystem. Read and shown in the same way.
+    package var holdings: @Sendable () -> [String: String] = { [:] }
+
+    /// With `intake`, the worker offers its jobs to pull workers and does not run them.
+    package var mode = WorkerMode.push
+
+    /// Where this process kills itself, for tests.
+    package var fault: FaultPoint?
+
+    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, host: String) {
+        self.amqp = amqp
+        self.database = database
+        self.name = name
+        self.host = host
+    }
+
+    package subscript<Value>(dynamicMember path: WritableKeyPath<WorkerSettings, Value>) -> Value {
+        get { settings[keyPath: path] }
+        set { settings[keyPath: path] = newValue }
+    }
+
+    package subscript<Value>(dynamicMember path: WritableKeyPath<SharedSettings, Value>) -> Value {
+        get { shared[keyPath: path] }
+        set { shared[keyPath: path] = newValue }
+    }
+
+    package func slotCount(of subsystem: String) -> Int {
+        guard let limit = slotLimits[subsystem] else { return settings.slots[subsystem] ?? settings.slotsDefault }
+        return min(settings.slots[subsystem] ?? limit, limit)
+    }
+
+    /// The prefetch limit: one delivery for each slot, and half as many more, at least 50, that wait or are being settled.
+    /// RabbitMQ limits the consumer of a quorum queue to about 2,000.
+    package func prefetch(of subsystem: String, slots: Int) -> UInt16 {
+        let ahead = slotLimits[subsystem] == nil ? max(slots / 2, 50) : 0
+        return UInt16(min(slots + ahead, FleetStore.unsettledMax))
+    }
+}
+
+/// The settings `worker.…`.
+package struct WorkerSettings: SettingGroup {
+    package var slotsDefault = 200
+    package var slots: [String: Int] = [:]
+    package var lendsSlots = true
+    package var lease: Duration = FleetStore.leaseDefault
+    package var drain: Duration = .seconds(25)
+    package var slow: Duration = .seconds(10)
+    /// Used if the type of the job does not have its own maximum age.
+    package var retryAgeMax: Duration = RetryPolicy.ageDefault
+    /// Your name for the program that the worker runs, such as a version or a commit.
+    package var release: String?
+    /// How long a job that this worker cannot run waits for a worker of another release.
+    package var park: Duration = .seconds(900)
+
+    package init() {}
+
+    package static let settings: [Setting<WorkerSettings>] = [
+        .numberPerSubsystem(
+            "worker.slots.default", \.slotsDefault, exceptions: \.slots, 1...10_000,
+            "How many jobs of a subsystem run at once in a worker. For one subsystem use its name, as in 'api: 500'."),
+        .flag(
+            "worker.lend_slots", \.lendsSlots,
+            "Whether a subsystem whose jobs wait can use slots that other subsystems of the worker do not need."),
+        .duration(
+            "worker.lease_ms", \.lease, 1_000...3_600_000,
+            "How long a worker owns its jobs when it cannot reach the database. The end of a process is noticed at once."
+        ),
+        .duration(
+            "worker.drain_ms", \.drain, 0...3_600_000,
+            "How long running jobs may take after SIGTERM before they are returned, without using an attempt."),
+        .duration(
+            "worker.slow_ms", \.slow, 1...86_400_000,
+            "A job with a subject (header x-gaia-subject) that takes longer causes the event usability.slow. The time counts from the first "
+                + "claim, or from the due time."),
+        .duration(
+            "worker.retry_age_s", \.retryAgeMax, 1...31_536_000,
+            "A job that is older, counted from its first claim, is not retried. This also ends jobs that use no attempts "
+                + "because of throttling (429 with Retry-After), limits or postponing handlers."),
+        .text(
+            "worker.release", \.release, example: "1.4.0",
+            "Your name for the program that the worker runs, such as a version or a commit. gaia status shows it."),
+        .duration(
+            "worker.park_s", \.park, 0...86_400,
+            "How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once."
+        ),
+    ]
+}
+
+/// The most jobs in one claim and in one completion. Hundreds of jobs share a round trip, but no statement holds row locks for
+/// long.
+enum BatchLimit {
+    static let claim = 500
+    static let completion = 1_000
+}

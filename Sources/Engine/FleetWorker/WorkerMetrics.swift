@@ -1,0 +1,80 @@
+import FleetBroker
+import FleetObservability
+import FleetStore
+
+extension Worker {
+    /// Counters since the start of this worker, and its current load, for `MetricsRegistry.collect(_:)`.
+    package func metrics() -> [MetricSample] {
+        jobSamples + slotSamples + leaseSamples + [stallSample] + publishing.samples() + consuming.samples()
+            + publisher.samples(part: "worker")
+            + databaseRecord.samples(pool, part: "worker") + waitSamples
+    }
+
+    private var jobSamples: [MetricSample] {
+        let done = counters.values
+        return [
+            ("claimed", done.claimed), ("succeeded", done.succeeded), ("retried", done.retried),
+            ("discarded", done.discarded), ("fenced", done.fenced), ("repeated", done.repeats),
+            ("parked", done.parked), ("rejected", done.rejected), ("conflict", done.conflicts),
+        ].map { what, count in
+            MetricSample(
+                "gaia_worker_jobs_total", .counter, help: "Jobs and deliveries of this worker, by outcome.",
+                [("what", what)], value: Double(count))
+        }
+    }
+
+    private func gauge(_ name: String, _ help: String, _ value: Double, _ labels: [(String, String)] = [])
+        -> MetricSample
+    {
+        MetricSample(name, .gauge, help: help, labels, value: value)
+    }
+
+    private var slotSamples: [MetricSample] {
+        load.subsystems.flatMap { subsystem in
+            [
+                ("gaia_worker_slots", "Jobs of the subsystem that can run at once.", subsystem.slots),
+                ("gaia_worker_busy", "Jobs of the subsystem that have a slot.", subsystem.busy),
+                ("gaia_worker_waiting", "Delivered jobs that wait for a slot.", subsystem.waiting),
+                (
+                    "gaia_worker_notices", "Problems of the subsystem in this worker, as shown by gaia status.",
+                    subsystem.notices.count
+                ),
+                ("gaia_worker_paused", "Whether the subsystem is paused.", isPaused(subsystem.name) ? 1 : 0),
+            ].map { gauge($0, $1, Double($2), [("subsystem", subsystem.name)]) }
+        }
+    }
+
+    private var stallSample: MetricSample {
+        gauge(
+            "gaia_worker_claims_stalled_seconds",
+            "How long the worker has had jobs and free slots without claiming any; 0 while it claims.",
+            (claimStall ?? .zero) / .seconds(1))
+    }
+
+    private var leaseSamples: [MetricSample] {
+        guard let lease = state.withLock({ $0.core?.lease }) else { return [] }
+        return [
+            gauge(
+                "gaia_worker_lease_held", "Whether the worker has its lease, so that it can own jobs.",
+                lease.owner == nil ? 0 : 1),
+            gauge(
+                "gaia_worker_lease_age_seconds", "Time since the lease was last renewed.",
+                (.now - lease.renewedAt) / .seconds(1)),
+            MetricSample(
+                "gaia_worker_lease_losses_total", .counter,
+                help: "Leases that were lost. Each time all running jobs were cancelled.", value: Double(lease.losses)),
+        ]
+    }
+
+    private var waitSamples: [MetricSample] {
+        let (held, wanted) = locks.counts
+        let help = "Locks that jobs of this worker hold or wait for."
+        return [
+            gauge("gaia_worker_locks", help, Double(held), [("state", "held")]),
+            gauge("gaia_worker_locks", help, Double(wanted), [("state", "waiting")]),
+            gauge(
+                "gaia_worker_limit_waiters", "Running jobs that wait for a limit of the fleet.",
+                Double(limits.waiting)),
+        ]
+    }
+}

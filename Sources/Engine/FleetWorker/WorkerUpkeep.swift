@@ -1,0 +1,116 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+import PostgresClient
+import Synchronization
+
+/// A worker's background tasks: it follows operators' commands, and reports its load and the progress of jobs.
+extension Worker {
+    /// How often to read the cancelled jobs, in case a notification was lost.
+    static let cancellationsInterval: Duration = .milliseconds(500)
+    /// How often to read the pauses, for the same reason.
+    static let pausesInterval: Duration = .seconds(5)
+
+    /// Cancels jobs and pauses subsystems when an operator says so. A notification only says that something has changed; the
+    /// tables say what. One task reads them, so that changes are applied in the order in which they are read.
+    func followControlMessages() async {
+        let wakeUp = AsyncSignal()
+        await withDiscardingTaskGroup { group in
+            group.addTask {
+                for await notification in self.controlMessages.notifications {
+                    switch notification {
+                    case .message(FleetStore.limitChannel, let payload): self.limits.handleNotification(payload)
+                    case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
+                    case .message: wakeUp.notify()
+                    // Notifications may have been missed.
+                    case .reconnected, .lagged:
+                        self.limits.notificationsLost()
+                        wakeUp.notify()
+                    }
+                }
+            }
+            group.addTask {
+                var looked = ContinuousClock.now
+                while !Task.isCancelled {
+                    let isNotified = await wakeUp.wait(atMost: Self.cancellationsInterval)
+                    do {
+                        if isNotified || ContinuousClock.now - looked >= Self.pausesInterval {
+                            looked = .now
+                            try await self.readPauses()
+                        }
+                        try await self.readCancellations()
+                    } catch {
+                        // Read again in the next round. The pool logs outages.
+                        self.logger.debug("cancellations and pauses could not be read: \(error)")
+                    }
+                }
+            }
+        }
+    }
+
+    /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from pull workers.
+    func currentPauses() async throws -> Pauses {
+        configuration.mode == .intake ? Pauses() : try await store.pauses(of: Array(subsystems))
+    }
+
+    private func readPauses() async throws {
+        let pauses = try await currentPauses()
+        let before = state.withLock { $0.core?.pauses ?? Pauses() }
+        for subsystem in subsystems where pauses.isPaused(subsystem: subsystem) != before.isPaused(subsystem: subsystem)
+        {
+            logger.notice("\(subsystem) \(pauses.isPaused(subsystem: subsystem) ? "is paused" : "is resumed")")
+        }
+        feed(.paused(pauses))
+    }
+
+    /// The epoch under which jobs can be claimed now.
+    var owner: WorkerEpoch? { state.withLock { $0.core?.lease.owner } }
+
+    /// What this worker reports with its lease.
+    package var load: WorkerLoad {
+        let (notices, holdings) = (configuration.notices(), configuration.holdings())
+        let (busy, slots, stall) = state.withLock { state in
+            (state.core?.running.entries.count ?? 0, state.core?.shares.slots ?? [:], state.core?.stall(at: .now))
+        }
+        return WorkerLoad(
+            busy: busy,
+            subsystems: (state.withLock { $0.core?.intake.loads(slots) } ?? [:]).map { name, load in
+                WorkerLoad.Subsystem(
+                    name: name, busy: load.busy, slots: slots[name] ?? 0, waiting: load.waiting,
+                    notices: notices[name] ?? [], holdings: holdings[name], counters: jobMetrics.counters(of: name),
+                    stalledSeconds: stall.map { Int($0 / .seconds(1)) })
+            })
+    }
+
+    /// How long this worker has had jobs and free slots without claiming any; nil while claims make progress.
+    var claimStall: Duration? { state.withLock { $0.core?.stall(at: .now) } }
+
+    private func readCancellations() async throws {
+        guard !Task.isCancelled, let owner, state.withLock({ $0.core?.running.isEmpty == false }) else { return }
+        for (identity, reason) in try await store.cancelledJobs(owner) { feed(.cancelled(identity, reason: reason)) }
+    }
+
+    /// How often the progress of jobs is stored and published.
+    static let progressInterval: Duration = .seconds(1)
+
+    func reportProgress() async {
+        while !Task.isCancelled {
+            // Cancellation ends the sleep and then the loop.
+            try? await Task.sleep(for: Self.progressInterval)
+            let progress = state.withLock { $0.core?.running.takeProgress() ?? [] }
+            if progress.isEmpty { continue }
+            do {
+                try await store.note(progress.map { ($0.run.identity, $0.run.ownership.token, $0.progress) })
+            } catch {
+                logger.debug("progress could not be written: \(error)")
+            }
+            let events = progress.map { run, progress in
+                JobEvent(
+                    .progress, job: run.arrival.job, attempt: run.ownership.attempt,
+                    content: ("progress", progress.document)
+                ).message()
+            }
+            feed(.events(events))
+        }
+    }
+}

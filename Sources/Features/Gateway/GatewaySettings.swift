@@ -1,0 +1,93 @@
+import FleetModel
+
+/// The settings `gateway.…`.
+package struct GatewaySettings: SettingGroup {
+    package var listen: String?
+    package var statsListen: String?
+    package var statsURL: String?
+    package var directory: String?
+    package var socket: String?
+    package var connectionsMax = 9_500
+    package var bodyBytesMax = 4 << 20
+    package var requestTimeout: Duration = .seconds(10)
+    package var silenceTimeout: Duration = .seconds(120)
+    package var drainTimeout: Duration = .seconds(20)
+    package var logsRequests = true
+    package var tlsFile: String?
+    package var jwtSecretFile: String?
+    package var jwtRSAFiles: [String] = []
+    package var jwtECFiles: [String] = []
+    package var jwtAudience = "gaia"
+    package var userRate = 50
+
+    package init() {}
+
+    /// Where `gaia gateway` listens if `gateway.listen` is not set.
+    package static let listenDefault = "127.0.0.1:8000"
+
+    package static let sections = ["gateway": "The HAProxy that gaia gateway configures (docs/gateway.md)."]
+
+    package static let settings: [Setting<GatewaySettings>] = [
+        .text(
+            "gateway.listen", \.listen, example: listenDefault,
+            "The address for clients. Without it gaia gateway uses \(listenDefault), and gaia up a free port."),
+        .text(
+            "gateway.stats_listen", \.statsListen, example: "127.0.0.1:8404",
+            "The address of HAProxy's statistics page, /metrics and /healthz. They are read-only and need no token."),
+        .text(
+            "gateway.stats_url", \.statsURL, example: "http://gateway-1.internal:8404/",
+            "The dashboard's link to the statistics page, if browsers cannot use gateway.stats_listen."),
+        .value(
+            "gateway.directory", \.directory, example: "/var/lib/gaia/gateway",
+            "A private directory for HAProxy's files, one for each gateway. The default is a temporary directory."
+        ) { text in
+            // The path of a socket in it can have 97 bytes.
+            guard text.hasPrefix("/"), text.utf8.count <= 80 else {
+                throw InvalidSetting("it must be an absolute path of at most 80 characters")
+            }
+            return try word(text)
+        },
+        .text(
+            "gateway.socket", \.socket, example: "/var/lib/gaia/gateway/master.sock",
+            "The master socket of an HAProxy that you start: haproxy -W -S SOCKET -f DIRECTORY/haproxy.cfg. Without it, "
+                + "gaia gateway starts HAProxy."),
+        .number(
+            "gateway.connections", \.connectionsMax, 1...1_000_000,
+            "The maximum number of connections from clients. Each needs two file descriptors."),
+        .number("gateway.body_bytes", \.bodyBytesMax, 16_384...1_073_741_824, "The largest request body."),
+        .duration(
+            "gateway.request_ms", \.requestTimeout, 100...600_000, "How long the head of a request can take to arrive."),
+        .duration(
+            "gateway.silence_ms", \.silenceTimeout, 100...86_400_000,
+            "How long an instance can be silent, before or during its response."),
+        .duration(
+            "gateway.drain_ms", \.drainTimeout, 0...3_600_000, "How long open requests can go on after SIGTERM."),
+        .flag(
+            "gateway.access_log", \.logsRequests, "Whether HAProxy writes a line to standard output for each request."),
+        .file(
+            "gateway.tls_file", \.tlsFile, example: "/run/secrets/gateway.pem",
+            "A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2."),
+        .file(
+            "gateway.jwt_secret_file", \.jwtSecretFile, example: "/run/secrets/gateway-jwt-secret",
+            "A file with the secret for HS256 tokens of users, at least 32 characters."),
+        .list(
+            "gateway.jwt_rsa_files", \.jwtRSAFiles, example: "[/etc/gaia/rsa.pem]",
+            "PEM files with public keys for RS256 tokens."),
+        .list(
+            "gateway.jwt_ec_files", \.jwtECFiles, example: "[/etc/gaia/ec.pem]",
+            "PEM files with public keys for ES256 tokens."),
+        .value("gateway.jwt_audience", \.jwtAudience, fallback: "gaia", "What a token must have in its claim 'aud'.") {
+            try word($0)
+        },
+        .number("gateway.user_rate", \.userRate, 1...1_000_000, "Requests per second for each user with a token."),
+    ]
+
+    /// Other characters can have a meaning in HAProxy's configuration.
+    private static func word(_ text: String) throws -> String {
+        guard !text.isEmpty, text.allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || "/:._-".contains($0)) })
+        else {
+            throw InvalidSetting("it can only have letters, digits and / : . _ -")
+        }
+        return text
+    }
+}

@@ -1,0 +1,221 @@
+import FleetModel
+import FoundationEssentials
+
+/// Something to remember about a user. docs/memory.md describes the properties.
+package struct Memory: Codable, Sendable {
+    package let id: Int64
+    package let user, type, content, language: String
+    package let tags: [String]
+    package let metadata: RawJSON
+    package let session, source: String?
+    package let createdAt: Date
+    package let updatedAt, endedAt, accessedAt: Date?
+    package let replacedBy: Int64?
+    package let accesses: Int
+    /// Only in the results of a search. It orders them, and means nothing across searches.
+    package internal(set) var score: Double?
+
+    enum CodingKeys: String, CodingKey {
+        case id, user, type, content, language, tags, metadata, session, source, accesses, score
+        case createdAt = "created_at"
+        case updatedAt = "updated_at"
+        case endedAt = "ended_at"
+        case accessedAt = "accessed_at"
+        case replacedBy = "replaced_by"
+    }
+
+    /// Such a text fits into the 8,191 tokens that OpenAI's models take.
+    package static let contentBytesMax = 8_000
+}
+
+/// Why a request was refused. The description says what to do, and never contains the text of a memory.
+package struct MemoryError: Error, Sendable, CustomStringConvertible {
+    /// The raw value is the HTTP status.
+    package enum Kind: Int, Sendable {
+        case notFound = 404
+        case conflict = 409
+        case invalid = 422
+        /// A repeat of the request can succeed.
+        case busy = 503
+    }
+
+    package let kind: Kind
+    package let description: String
+
+    package init(_ kind: Kind, _ description: String) { (self.kind, self.description) = (kind, description) }
+
+    static func missing(_ id: Int64) -> MemoryError { MemoryError(.notFound, "you have no memory \(id); check the id") }
+}
+
+/// `memory.store.v1`, and the body of `POST /memories`. ``schema`` describes the properties.
+package struct StoreParameters: JobParameters {
+    package static let type: JobType = "memory.store.v1"
+    package static let outputSchema = JSONSchema.inferred(from: StoreOutput.self)
+
+    package var user, content: String
+    package var type, session, source, language: String?
+    package var tags: [String]?
+    package var metadata: RawJSON?
+    package var replaces: Int64?
+
+    package init(user: String, content: String) { (self.user, self.content) = (user, content) }
+
+    package static let schema = JSONSchema.object(
+        MemoryChange.members.merging([
+            "user": Field.user,
+            "language": .string(
+                description: "for stemming, such as german; memory.language when absent", lengthMax: Field.nameBytesMax),
+            "replaces": .integer(description: "the id of a memory that is no longer true", min: 1),
+        ]) { $1 }, required: ["user", "content"])
+
+    package func validate() throws(InvalidParameters) {
+        try Field.check(["user": user, "language": language])
+        guard replaces ?? 1 > 0 else { throw InvalidParameters("'replaces' must be the id of a memory") }
+        try MemoryChange(content: content, type: type, session: session, source: source, tags: tags, metadata: metadata)
+            .validate()
+    }
+}
+
+/// The output of `memory.store.v1`.
+package struct StoreOutput: Codable, Sendable {
+    package let memory: Memory
+    /// False if the user already had a current memory with this type and text.
+    package let created: Bool
+}
+
+/// The body of `PATCH /memories/{id}`. A property that is nil keeps its value. An empty session or source removes it.
+package struct MemoryChange: Codable, Sendable {
+    var content, type, session, source: String?
+    var tags: [String]?
+    var metadata: RawJSON?
+
+    private static let metadataBytesMax = 4_000
+
+    static let members: [String: JSONSchema] = [
+        "content": .string(description: "one fact or event", lengthMax: Memory.contentBytesMax),
+        "type": .string(description: "such as preference; fact when absent", lengthMax: Field.nameBytesMax),
+        "tags": Field.tags,
+        "metadata": .map(
+            of: .any(), description: "your own data, at most \(metadataBytesMax) bytes; it is not searched"),
+        "session": .string(description: "the session in which it was learned", lengthMax: Field.nameBytesMax),
+        "source": .string(description: "where it comes from", lengthMax: Field.nameBytesMax),
+    ]
+
+    package static let schema = JSONSchema.object(members)
+
+    func validate() throws(InvalidParameters) {
+        try Field.check(text: content, "content", bytesMax: Memory.contentBytesMax, "split it into single facts")
+        try Field.check(["type": type], tags: tags)
+        try Field.check(["session": session, "source": source].filter { $0.value != "" })
+        guard let metadata = metadata?.text else { return }
+        guard metadata.utf8.first == UInt8(ascii: "{"), metadata.utf8.count <= Self.metadataBytesMax else {
+            throw InvalidParameters("'metadata' must be an object of at most \(Self.metadataBytesMax) bytes")
+        }
+    }
+}
+
+/// `memory.search.v1`, and the body of `POST /memories/search`. Lists and contexts use its filters. ``schema`` describes the properties.
+package struct SearchParameters: JobParameters {
+    package enum Mode: String, Codable, Sendable, CaseIterable {
+        case text, vector, fused
+
+        package init(from decoder: any Decoder) throws {
+            guard let mode = Mode(rawValue: try String(from: decoder)) else {
+                throw InvalidParameters("'mode' must be text, vector or fused")
+            }
+            self = mode
+        }
+    }
+
+    package static let type: JobType = "memory.search.v1"
+    package static let outputSchema = JSONSchema.inferred(from: SearchOutput.self)
+
+    package var user: String
+    package var query, model: String?
+    package var vector: [Double]?
+    package var mode: Mode?
+    package var limit: Int?
+    package var type, session: String?
+    package var tags: [String]?
+    package var since, until: Date?
+    package var replaced: Bool?
+
+    package init(user: String, query: String? = nil) { (self.user, self.query) = (user, query) }
+
+    package static let limitRange = 1...100
+    static let limitDefault = 10
+    private static let queryBytesMax = 2_000
+
+    package static let schema = JSONSchema.object(
+        [
+            "user": Field.user,
+            "query": .string(description: "a question, or some words", lengthMax: queryBytesMax),
+            "vector": .array(of: .number(), description: "the embedding of the query, if you have it; needs model"),
+            "model": .string(description: "the model of your vector", lengthMax: Field.nameBytesMax),
+            "mode": .string(description: "fused when absent", values: Mode.allCases.map(\.rawValue)),
+            "limit": .integer(description: "\(limitDefault) when absent", min: 1, max: limitRange.upperBound),
+            "type": .string(lengthMax: Field.nameBytesMax), "session": .string(lengthMax: Field.nameBytesMax),
+            "tags": Field.tags,
+            "since": .time(description: "stored at or after this time"),
+            "until": .time(description: "stored before it"),
+            "replaced": .boolean(description: "also find memories that were replaced"),
+        ], required: ["user", "query"])
+
+    package func validate() throws(InvalidParameters) {
+        guard query != nil else { throw InvalidParameters("'query' is missing") }
+        guard (vector == nil) == (model == nil) else { throw InvalidParameters("give both 'vector' and 'model'") }
+        try validateFilters()
+    }
+
+    func validateFilters() throws(InvalidParameters) {
+        try Field.check(text: query, "query", bytesMax: Self.queryBytesMax, "ask a shorter question")
+        try Field.check(["user": user, "type": type, "session": session, "model": model], tags: tags)
+        guard Self.limitRange.contains(limit ?? 1) else {
+            throw InvalidParameters("'limit' must be from 1 to \(Self.limitRange.upperBound)")
+        }
+    }
+}
+
+/// The output of `memory.search.v1`.
+package struct SearchOutput: Codable, Sendable {
+    /// The best first.
+    package internal(set) var memories: [Memory] = []
+    /// How it searched. This is `text` if there was no vector for the query; then ``notice`` says why.
+    package internal(set) var mode: SearchParameters.Mode
+    /// The model of the vectors.
+    package internal(set) var model: String?
+    package internal(set) var notice: String?
+}
+
+/// The rules for single properties.
+enum Field {
+    static let nameBytesMax = 200
+    private static let tagsMax = 32
+
+    static let user = JSONSchema.string(description: "whose memory: a learner, a project", lengthMax: nameBytesMax)
+    static let tags = JSONSchema.array(
+        of: .string(lengthMax: nameBytesMax), description: "at most \(tagsMax), without commas; a filter needs all")
+
+    static func check(_ names: [String: String?], tags: [String]? = nil) throws(InvalidParameters) {
+        let tags = tags ?? []
+        for (member, name) in names.sorted(by: { $0.key < $1.key }) + tags.map({ ("tags", $0) }) {
+            guard let bytes = name?.utf8 else { continue }
+            guard (1...nameBytesMax).contains(bytes.count), bytes.allSatisfy({ $0 >= 0x20 && $0 != 0x7F }) else {
+                throw InvalidParameters("'\(member)' must have 1 to \(nameBytesMax) bytes, without control characters")
+            }
+        }
+        // A query string separates tags by commas.
+        guard tags.count <= tagsMax, !tags.contains(where: { $0.utf8.contains(UInt8(ascii: ",")) }) else {
+            throw InvalidParameters("'tags' can have at most \(tagsMax) entries, without commas")
+        }
+    }
+
+    static func check(text: String?, _ member: String, bytesMax: Int, _ advice: String) throws(InvalidParameters) {
+        guard let bytes = text?.utf8 else { return }
+        guard bytes.count <= bytesMax else {
+            throw InvalidParameters("'\(member)' has \(bytes.count) bytes, but can have at most \(bytesMax); \(advice)")
+        }
+        guard !bytes.contains(0) else { throw InvalidParameters("'\(member)' contains NUL; remove it") }
+        guard bytes.contains(where: { $0 > 0x20 }) else { throw InvalidParameters("'\(member)' is empty; give a text") }
+    }
+}

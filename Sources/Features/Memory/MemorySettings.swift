@@ -1,0 +1,67 @@
+import FleetModel
+
+/// The settings `memory.…`.
+package struct MemorySettings: SettingGroup {
+    /// The settings of one embedding model.
+    package struct Embedding: Sendable {
+        package var url, model, key, keyFile: String?
+        /// 0 if it is not set.
+        package var dimensions = 0
+    }
+
+    package var language = "english"
+    package var memoriesMax = 100_000
+    package var cacheBytes = 64 << 20
+    package var queryTimeout: Duration = .seconds(2)
+    package var batchTimeout: Duration = .seconds(60)
+    package var embedding = Embedding()
+    package var next = Embedding()
+
+    package init() {}
+
+    package static let sections = ["memory": "Memories of users (docs/memory.md). Use the same values in all processes."]
+
+    package static let settings: [Setting<MemorySettings>] = [
+        .text("memory.language", \.language, "The language for stemming, if a memory names none."),
+        .number("memory.per_user", \.memoriesMax, 1...1_000_000, "The maximum number of memories of a user."),
+        .number(
+            "memory.cache_bytes", \.cacheBytes, 0...1_099_511_627_776,
+            "The size of each process's cache of vectors. With pgvector there is none."),
+        .duration(
+            "memory.query_ms", \.queryTimeout, 1...60_000,
+            "How long a search waits for the embedding of its query. Then it searches only the text."),
+        .duration("memory.batch_ms", \.batchTimeout, 1...240_000, "How long the embedding of 32 memories can take."),
+        .text(
+            "memory.url", \.embedding.url, example: "https://api.openai.com/v1/embeddings",
+            "An OpenAI-compatible service for embeddings. Without it, only text is searched."),
+        .text("memory.model", \.embedding.model, example: "text-embedding-3-small", "The model that it should use."),
+        .number("memory.dimensions", \.embedding.dimensions, 0...4_096, "The length of that model's vectors."),
+        .text(
+            "memory.key", \.embedding.key, example: "a-secret",
+            "The service's API key. It is safer in GAIA_MEMORY_KEY or memory.key_file."),
+        .text(
+            "memory.key_file", \.embedding.keyFile, example: "/run/secrets/gaia-memory-key",
+            "A file that contains the key."),
+        .text(
+            "memory.next_model", \.next.model, example: "text-embedding-3-large",
+            "A model to change to. Searches use it as soon as all memories have its vectors."),
+        .number("memory.next_dimensions", \.next.dimensions, 0...4_096, "The length of the next model's vectors."),
+        .text(
+            "memory.next_url", \.next.url, example: "https://example.org/v1/embeddings",
+            "The next model's service. Without it, memory.url and its key are used."),
+        .text("memory.next_key", \.next.key, example: "a-secret", "The API key for memory.next_url."),
+        .text(
+            "memory.next_key_file", \.next.keyFile, example: "/run/secrets/gaia-memory-next-key",
+            "A file that contains that key."),
+    ]
+
+    /// The configured models: none, one, or the current and the next. The caller has already read the files with keys.
+    ///
+    /// - Throws: ``InvalidSetting`` if a model is incomplete.
+    func models() throws -> [EmbeddingModel] {
+        let current = try EmbeddingModel(embedding, prefix: "memory.")
+        var next = next
+        if next.model != nil, next.url == nil { (next.url, next.key) = (embedding.url, next.key ?? embedding.key) }
+        return try [current, EmbeddingModel(next, prefix: "memory.next_")].compactMap(\.self)
+    }
+}

@@ -1,0 +1,180 @@
+import Glibc
+
+/// A learner's latest events of each kind: all that the detector needs, in less than a kilobyte. The order in which they are added
+/// does not matter.
+package struct LearnerHistory: Sendable, Equatable {
+    package struct Entry: Sendable, Equatable {
+        package let at: Milliseconds
+        package let kind: LearnerEvent.Kind
+        /// A hash of lesson and item.
+        let item: UInt32
+        /// A hash of the item with the answer or target; 0 if the event has neither.
+        let content: UInt32
+        /// 0 if it is not known.
+        let durationMs: UInt32
+        /// Whether other learners were much faster on this item.
+        let isSlowForCohort: Bool
+
+        fileprivate var order: (Milliseconds, UInt8, UInt32, UInt32, UInt32) {
+            (at, kind.position, item, content, durationMs)
+        }
+    }
+
+    /// A wait for the app from which it counts as slow.
+    package static let slowWaitMs = 2_000
+    /// How long the effects of a slow system last.
+    static let slowMargin: Milliseconds = 30_000
+
+    /// The oldest first.
+    package private(set) var entries: [Entry] = []
+    /// Up to this time, the app or the fleet was slow.
+    package private(set) var slowUntil: Milliseconds = 0
+
+    package init() {}
+
+    /// When the learner last did something.
+    package var activeAt: Milliseconds { entries.last?.at ?? 0 }
+
+    /// - Parameter cohort: how long other learners take for the event's item.
+    package mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?) {
+        let at = event.at.milliseconds
+        if event.waitMs ?? 0 >= Self.slowWaitMs { noteSlowSystem(at: at) }
+        let duration = event.durationMs ?? 0
+        let content = (event.kind == .click ? event.target : event.answer).map {
+            Self.hash([event.lesson, event.item ?? "", $0])
+        }
+        let entry = Entry(
+            at: at, kind: event.kind, item: Self.hash([event.lesson, event.item ?? ""]), content: content ?? 0,
+            durationMs: UInt32(clamping: duration),
+            isSlowForCohort: cohort?.isOutlier(duration) ?? false)
+        entries.insert(entry, at: entries.lastIndex { $0.order <= entry.order }.map { $0 + 1 } ?? 0)
+        if entries.count(where: { $0.kind == entry.kind }) > entry.kind.keptMax,
+            let oldest = entries.firstIndex(where: { $0.kind == entry.kind })
+        {
+            entries.remove(at: oldest)
+        }
+    }
+
+    package mutating func noteSlowSystem(at time: Milliseconds) { slowUntil = max(slowUntil, time + Self.slowMargin) }
+
+    /// Whether the learner had trouble with this item, and has not only opened it.
+    func hasTrouble(lesson: String, item: String) -> Bool {
+        let item = Self.hash([lesson, item])
+        return entries.contains { $0.item == item && [.error, .hint, .help, .undo].contains($0.kind) }
+    }
+
+    /// FNV-1a, which is the same in every process. Never 0.
+    static func hash(_ texts: [String]) -> UInt32 {
+        max(1, texts.reduce(2_166_136_261) { $1.utf8.reduce($0 &* 16_777_619) { ($0 ^ UInt32($1)) &* 16_777_619 } })
+    }
+}
+
+// The stored form, little-endian: slowUntil (8 bytes), then for each entry: at (8), content (4), duration (4), kind (1), slow (1),
+// item (4).
+extension LearnerHistory {
+    private static let entryBytes = 22
+    private static let kinds = LearnerEvent.Kind.allCases
+
+    /// Skips kinds that a newer release has added.
+    init(bytes: [UInt8]) {
+        guard bytes.count >= 8 else { return }
+        func number<Number: FixedWidthInteger & BitwiseCopyable>(at offset: Int) -> Number {
+            Number(littleEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: offset, as: Number.self) })
+        }
+        slowUntil = number(at: 0)
+        entries.reserveCapacity(bytes.count / Self.entryBytes + 1)
+        for start in stride(from: 8, through: bytes.count - Self.entryBytes, by: Self.entryBytes)
+        where bytes[start + 16] < Self.kinds.count {
+            entries.append(
+                Entry(
+                    at: number(at: start), kind: Self.kinds[Int(bytes[start + 16])], item: number(at: start + 18),
+                    content: number(at: start + 8),
+                    durationMs: number(at: start + 12), isSlowForCohort: bytes[start + 17] != 0))
+        }
+    }
+
+    var bytes: [UInt8] {
+        Array(unsafeUninitializedCapacity: 8 + entries.count * Self.entryBytes) { buffer, count in
+            let bytes = UnsafeMutableRawBufferPointer(buffer)
+            func append<Number: FixedWidthInteger & BitwiseCopyable>(_ number: Number) {
+                bytes.storeBytes(of: number.littleEndian, toByteOffset: count, as: Number.self)
+                count += MemoryLayout<Number>.size
+            }
+            count = 0
+            append(slowUntil)
+            for entry in entries {
+                append(entry.at)
+                append(entry.content)
+                append(entry.durationMs)
+                append(entry.kind.position)
+                append(UInt8(entry.isSlowForCohort ? 1 : 0))
+                append(entry.item)
+            }
+        }
+    }
+}
+
+extension LearnerEvent.Kind {
+    /// Each kind has its own limit, so that a hundred clicks do not push out the answers.
+    fileprivate var keptMax: Int {
+        switch self {
+        case .correct, .error: 10
+        case .click: 8
+        case .undo, .hint: 6
+        case .attempt, .help, .leave, .finish: 1
+        // It is not an action. The detector sees the silence itself.
+        case .idle: 0
+        }
+    }
+
+    /// The position in `allCases`.
+    fileprivate var position: UInt8 {
+        switch self {
+        case .attempt: 0
+        case .correct: 1
+        case .error: 2
+        case .hint: 3
+        case .undo: 4
+        case .click: 5
+        case .idle: 6
+        case .help: 7
+        case .leave: 8
+        case .finish: 9
+        }
+    }
+
+    /// The default compares the names, which is many times slower.
+    package static func == (left: Self, right: Self) -> Bool { left.position == right.position }
+}
+
+/// The usual time for an answer. Answer times are about log-normal, so this has the median and the median absolute deviation (MAD) of
+/// their logarithms.
+package struct AnswerTimes: Sendable, Equatable {
+    /// Fewer answers say nothing.
+    package static let answersMin = 5
+    /// How many of the latest first answers to an item make its cohort.
+    package static let cohortMax = 200
+
+    let median, deviation: Double
+
+    init(median: Double, deviation: Double) { (self.median, self.deviation) = (median, deviation) }
+
+    /// Nil if too few times are above zero.
+    package init?(milliseconds: [Int]) {
+        func middle(_ values: [Double]) -> Double {
+            let sorted = values.sorted()
+            return (sorted[sorted.count / 2] + sorted[(sorted.count - 1) / 2]) / 2
+        }
+        let logarithms = milliseconds.filter { $0 > 0 }.map { log(Double($0)) }
+        guard logarithms.count >= Self.answersMin else { return nil }
+        let median = middle(logarithms)
+        self.init(median: median, deviation: middle(logarithms.map { abs($0 - median) }))
+    }
+
+    /// The time as a multiple of the median.
+    func ratio(_ milliseconds: Int) -> Double { Double(milliseconds) / exp(median) }
+
+    /// Whether the time is at least twice the median, and two deviations above it. The factor 1.4826 makes the MAD comparable with a
+    /// standard deviation: Leys et al., "Detecting outliers" (2013).
+    func isOutlier(_ milliseconds: Int) -> Bool { ratio(milliseconds) >= max(2, exp(2 * 1.4826 * deviation)) }
+}

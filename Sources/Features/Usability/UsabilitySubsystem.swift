@@ -1,0 +1,100 @@
+import FleetModel
+import Metrics
+import PostgresClient
+import Synchronization
+
+/// # UsabilitySubsystem
+///
+/// Stores what learners do, and finds those who struggle. docs/usability.md describes it for users.
+///
+/// ```
+///  app ──record──▶ queue ──▶ one transaction: lock learners ▶ store events ▶ Detector ▶ alert ▶ gaia.outbox
+///  leader ─review─▶                                                                                 │
+///                                         teacher's page ◀── gaia web ◀── gaia.events ◀── leader ◀──┘
+/// ```
+///
+/// `Detector` decides, and ``UsabilityStore`` reads and writes. The rules for alerts, consent and retention are SQL functions in the
+/// migration m0014.
+package final class UsabilitySubsystem: Subsystem {
+    /// How long `gaia status` mentions rejected events.
+    private static let noticeTime: Duration = .seconds(300)
+    package static let timeout: Duration = .seconds(60)
+
+    private let settings: UsabilitySettings
+    private let pool: @Sendable () -> PostgresPool
+    private let metrics: any MetricsFactory
+    private let rejection = Mutex<(notice: String, until: ContinuousClock.Instant)?>(nil)
+
+    /// - Parameter pool: is called for each job, so a worker without such jobs needs no connections.
+    package init(
+        _ settings: UsabilitySettings, metrics: any MetricsFactory, pool: @escaping @Sendable () -> PostgresPool
+    ) {
+        (self.settings, self.metrics, self.pool) = (settings, metrics, pool)
+    }
+
+    package var definitions: [JobDefinition] {
+        [
+            JobDefinition(
+                RecordParameters.self, summary: "stores events of learners, and finds those who struggle",
+                retry: RetryPolicy(attemptsMax: 25), timeout: Self.timeout
+            ) { try await self.record($0, key: $1.key) },
+            JobDefinition(RateParameters.self, summary: "stores a learner's rating of a lesson", timeout: Self.timeout)
+            {
+                ["stored": try await self.store.rate($0, id: $1.key)]
+            },
+            JobDefinition(
+                ReviewParameters.self, summary: "finds idle learners and deletes old data; the fleet enqueues it",
+                timeout: Self.timeout
+            ) { (review, context) -> Void in
+                try await self.store.review(enqueuedAt: context.attempt == 1 ? review.at.milliseconds : nil)
+            },
+        ]
+    }
+
+    /// More jobs would only wait for a connection, while other workers could run them.
+    package var slotLimit: Int? { 32 }
+
+    package var notices: [String] { rejection.withLock { $0.map { $0.until > .now ? [$0.notice] : [] } ?? [] } }
+
+    package func close() async {}
+
+    private var store: UsabilityStore { UsabilityStore(pool: pool(), settings) }
+
+    private func record(_ batch: RecordParameters, key: String) async throws -> RecordOutput {
+        let output = try await store.record(batch)
+        let counts = [
+            "stored": output.stored, "repeated": output.repeated, "withheld": output.withheld,
+            "rejected": output.rejected,
+        ]
+        for (outcome, count) in counts where count > 0 {
+            Counter(label: "gaia_usability_events_total", dimensions: [("outcome", outcome)], factory: metrics)
+                .increment(by: count)
+        }
+        guard let problem = output.problems.first else { return output }
+        guard output.rejected < batch.events.count else {
+            throw JobFailure(.permanent, code: "usability.events", message: "no event is valid; \(problem)")
+        }
+        rejection.withLock { $0 = ("events were rejected, last in \(key): \(problem)", .now + Self.noticeTime) }
+        return output
+    }
+}
+
+/// The settings `usability.…`.
+package struct UsabilitySettings: SettingGroup {
+    package var requiresConsent = false
+    package var retentionDays = 90
+    package var snapshotDays = 7
+
+    package init() {}
+
+    package static let sections = ["usability": "Data about learners. Use the same values for all workers."]
+
+    package static let settings: [Setting<UsabilitySettings>] = [
+        .flag(
+            "usability.require_consent", \.requiresConsent,
+            "Store nothing about a learner before 'gaia usability consent'."),
+        .number(
+            "usability.retention_days", \.retentionDays, 7...3_650, "How long events, alerts and ratings are kept."),
+        .number("usability.snapshot_days", \.snapshotDays, 1...3_650, "How long snapshots of classes are kept."),
+    ]
+}

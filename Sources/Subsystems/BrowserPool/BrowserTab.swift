@@ -1,0 +1,178 @@
+import DevTools
+import EgressProxy
+import Synchronization
+
+/// A page in its own browser context, lent to one job.
+///
+/// It has its own cookies, storage, cache, permissions and downloads, which are deleted with it. The pool answers dialogs and
+/// closes pop-ups, and counts both here. The page connects to the network only through the tab's own listener.
+package final class BrowserTab: Sendable {
+    private struct State {
+        var isCrashed = false
+        var dialogAnswer = TabOptions.Dialogs.accept
+        var dialogCount = 0
+        var dialogs: [TabDialog] = []
+        var popupCount = 0
+        var blockedCount = 0
+        var observers: [EventSubscription] = []
+    }
+
+    /// The page's session. `Page` and `Fetch` are enabled; the job enables other domains itself.
+    package let session: DevToolsSession
+    package let targetID: String
+    package let contextID: String
+    /// The browser's User-Agent header.
+    package let userAgent: String
+    /// The tab's number in its pool.
+    let number: Int
+    let listener: EgressListener
+    private let metrics: BrowserMetrics
+    private let state = Mutex(State())
+
+    static let dialogsMax = 100
+    private static let dialogCharactersMax = 1_000
+
+    /// Schemes that jobs cannot open. Chromium already keeps scripts of web pages from opening them; this list is for navigation
+    /// over the DevTools protocol.
+    static let localSchemes = [
+        "file", "filesystem", "chrome", "chrome-untrusted", "chrome-search", "devtools", "view-source",
+        "chrome-extension",
+    ]
+
+    init(
+        number: Int, session: DevToolsSession, targetID: String, contextID: String, userAgent: String,
+        listener: EgressListener,
+        metrics: BrowserMetrics
+    ) {
+        self.number = number
+        self.session = session
+        self.targetID = targetID
+        self.contextID = contextID
+        self.userAgent = userAgent
+        self.listener = listener
+        self.metrics = metrics
+    }
+
+    /// The browser's session, for download events. Other jobs use the same browser, so send only commands for this tab's context.
+    package var browser: DevToolsSession { session.connection.browser }
+
+    /// Whether the page crashed. Commands then fail with `crashed`.
+    package var isCrashed: Bool { state.withLock { $0.isCrashed } }
+
+    /// The tab's connections, including failed ones.
+    package var egress: EgressReport { listener.report }
+
+    /// Dialogs that were answered.
+    package var dialogCount: Int { state.withLock { $0.dialogCount } }
+    /// The first 100 of these dialogs.
+    package var dialogs: [TabDialog] { state.withLock { $0.dialogs } }
+
+    /// Pop-ups that this page opened, and that the pool closed.
+    package var popupCount: Int { state.withLock { $0.popupCount } }
+
+    /// Requests to local schemes, which the browser refused.
+    package var blockedCount: Int { state.withLock { $0.blockedCount } }
+
+    /// Navigates to a URL with the scheme `http`, `https` or `data`, or to `about:blank`.
+    ///
+    /// - Returns: when the navigation is committed or has failed, not when the page is loaded.
+    /// - Throws: ``BrowserPoolError/Reason/schemeRefused``, ``DevToolsError``.
+    package func navigate(to url: String, referrer: String? = nil, within limit: Duration? = nil) async throws
+        -> Page.Navigate.Answer
+    {
+        guard Self.isAllowed(url) else {
+            metrics.blockedNavigation()
+            throw BrowserPoolError(.schemeRefused, "jobs can open only http, https and data URLs, and about:blank")
+        }
+        return try await session.send(Page.Navigate(url: url, referrer: referrer), within: limit)
+    }
+
+    /// Checks how the text starts. Rejects text that the browser could interpret differently, because browsers ignore some spaces
+    /// and control characters in a URL.
+    static func isAllowed(_ url: String) -> Bool {
+        guard url.unicodeScalars.allSatisfy({ $0.value > 0x20 || $0 == " " }), url.first != " " else { return false }
+        let lower = url.prefix(12).lowercased()
+        return ["http://", "https://", "data:"].contains { lower.hasPrefix($0) } || lower == "about:blank"
+            || url.lowercased().hasPrefix("about:blank#")
+    }
+
+    // MARK: Called by the pool
+
+    /// Starts to answer dialogs, block local schemes and detect crashes.
+    func enableEvents(onCrash: @escaping @Sendable () -> Void) async throws(DevToolsError) {
+        let observers = [
+            session.observe([Page.JavaScriptDialogOpening.method]) { [weak self] in self?.answerDialog($0) },
+            session.observe([Fetch.RequestPaused.method]) { [weak self] in self?.block($0) },
+            session.observe([Inspector.TargetCrashed.method]) { [weak self] _ in
+                self?.state.withLock { $0.isCrashed = true }
+                onCrash()
+            },
+        ]
+        state.withLock { $0.observers = observers }
+        async let page = Self.result { () throws(DevToolsError) in try await self.session.send(Page.Enable()) }
+        async let fetch = Self.result { () throws(DevToolsError) in
+            try await self.session.send(
+                Fetch.Enable(patterns: Self.localSchemes.map { Fetch.Enable.Pattern("\($0):*") }))
+        }
+        let results = await (page, fetch)
+        _ = try results.0.get()
+        _ = try results.1.get()
+    }
+
+    /// For `async let`, which loses the type of an error.
+    private static func result<Value>(
+        _ body: @Sendable () async throws(DevToolsError) -> Value
+    ) async -> Result<Value, DevToolsError> {
+        do throws(DevToolsError) { return .success(try await body()) } catch { return .failure(error) }
+    }
+
+    /// Applies a job's options.
+    func prepare(_ options: TabOptions) async throws(DevToolsError) {
+        state.withLock { $0.dialogAnswer = options.dialogs }
+        guard case .into(let directory) = options.downloads else { return }
+        try await browser.send(
+            Browser.SetDownloadBehavior(
+                .allowAndName, browserContextId: contextID, downloadPath: directory, eventsEnabled: true))
+    }
+
+    func countPopup() {
+        state.withLock { $0.popupCount += 1 }
+        metrics.popup()
+    }
+
+    /// Stops answering its events, and closes its connections.
+    func detach() {
+        let observers = state.withLock { state in
+            defer { state.observers = [] }
+            return state.observers
+        }
+        for observer in observers { observer.cancel() }
+        listener.close()
+    }
+
+    private func answerDialog(_ event: DevToolsEventMessage) {
+        // Answer a dialog even if the event cannot be decoded, or the page stays blocked.
+        let opening = try? event.decode(Page.JavaScriptDialogOpening.self)
+        let answer = state.withLock { state in
+            state.dialogCount += 1
+            if let opening, state.dialogs.count < Self.dialogsMax {
+                state.dialogs.append(
+                    TabDialog(
+                        type: opening.type, message: String(opening.message.prefix(Self.dialogCharactersMax)),
+                        url: opening.url))
+            }
+            return state.dialogAnswer
+        }
+        metrics.dialog()
+        let isAccepted = answer == .accept || opening?.type == "beforeunload"
+        session.post(Page.HandleJavaScriptDialog(accept: isAccepted, promptText: opening?.defaultPrompt))
+    }
+
+    private func block(_ event: DevToolsEventMessage) {
+        guard let paused = try? event.decode(Fetch.RequestPaused.self) else { return }
+        // `try?`: if the event cannot be decoded, the request stays paused, and so blocked.
+        state.withLock { $0.blockedCount += 1 }
+        metrics.blockedNavigation()
+        session.post(Fetch.FailRequest(requestId: paused.requestId, errorReason: "BlockedByClient"))
+    }
+}

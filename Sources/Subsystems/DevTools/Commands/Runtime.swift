@@ -1,0 +1,180 @@
+/// Runs scripts. Send these to the session of a page or worker.
+package enum Runtime {
+    package struct Enable: DevToolsCommand {
+        package static let method = "Runtime.enable"
+        package typealias Answer = NoAnswer
+        package init() {}
+    }
+
+    package struct RunIfWaitingForDebugger: DevToolsCommand {
+        package static let method = "Runtime.runIfWaitingForDebugger"
+        package typealias Answer = NoAnswer
+        package init() {}
+    }
+
+    /// Stops the running script. This works even if the page is in an endless loop.
+    package struct TerminateExecution: DevToolsCommand {
+        package static let method = "Runtime.terminateExecution"
+        package typealias Answer = NoAnswer
+        package init() {}
+    }
+
+    package struct Evaluate: DevToolsCommand {
+        package static let method = "Runtime.evaluate"
+        package typealias Answer = Evaluation
+        package var expression: String
+        /// Whether to return the value as JSON, and not a reference to it.
+        package var returnByValue: Bool
+        package var awaitPromise: Bool
+        package var userGesture: Bool?
+        /// In milliseconds; the script is stopped after that.
+        package var timeout: Double?
+        package var contextId: Int?
+        package init(
+            _ expression: String, returnByValue: Bool = true, awaitPromise: Bool = true, userGesture: Bool? = nil,
+            timeout: Double? = nil, contextId: Int? = nil
+        ) {
+            self.expression = expression
+            self.returnByValue = returnByValue
+            self.awaitPromise = awaitPromise
+            self.userGesture = userGesture
+            self.timeout = timeout
+            self.contextId = contextId
+        }
+    }
+
+    package struct CallFunctionOn: DevToolsCommand {
+        package static let method = "Runtime.callFunctionOn"
+        package typealias Answer = Evaluation
+        package struct Argument: Encodable, Sendable {
+            package var value: String?
+            package var objectId: String?
+            package init(value: String) { self.value = value }
+            package init(objectId: String) { self.objectId = objectId }
+        }
+        package var functionDeclaration: String
+        package var objectId: String
+        package var arguments: [Argument]?
+        package var returnByValue: Bool
+        package var awaitPromise: Bool
+        package init(
+            _ functionDeclaration: String, on objectId: String, arguments: [Argument]? = nil,
+            returnByValue: Bool = true, awaitPromise: Bool = true
+        ) {
+            self.functionDeclaration = functionDeclaration
+            self.objectId = objectId
+            self.arguments = arguments
+            self.returnByValue = returnByValue
+            self.awaitPromise = awaitPromise
+        }
+    }
+
+    /// The result of a script.
+    package struct Evaluation: DevToolsAnswer {
+        /// Its value as unchanged JSON, if it was requested by value and is not `undefined`.
+        package var value: JSONSlice?
+        /// Such as `object`, `string` or `undefined`.
+        package var type: String
+        /// Such as `node`, `null` or `promise`.
+        package var subtype: String?
+        package var objectId: String?
+        /// The exception, if it threw one.
+        package var exception: Exception?
+
+        package init(json: JSONSlice) throws {
+            struct Parts: Decodable {
+                struct Result: Decodable {
+                    var type: String
+                    var subtype: String?
+                    var objectId: String?
+                }
+                var result: Result
+                var exceptionDetails: Exception?
+            }
+            let parts = try json.decode(Parts.self)
+            type = parts.result.type
+            subtype = parts.result.subtype
+            objectId = parts.result.objectId
+            exception = parts.exceptionDetails
+            value = json["result"]?["value"]
+        }
+    }
+
+    package struct Exception: Decodable, Sendable {
+        struct Thrown: Decodable {
+            var description: String?
+            var value: ThrownText?
+        }
+        /// Such as `Uncaught`.
+        package var text: String
+        /// Counted from 0.
+        package var lineNumber: Int
+        package var columnNumber: Int
+        package var url: String?
+        var exception: Thrown?
+
+        /// Its message, with the stack if it is an `Error`.
+        package var message: String { exception?.description ?? exception?.value?.text ?? text }
+    }
+
+    /// A thrown string; anything else has a description.
+    struct ThrownText: Decodable {
+        var text: String?
+        init(from decoder: any Decoder) throws { text = try? decoder.singleValueContainer().decode(String.self) }
+        // `try?`: a thrown number or object is not a string.
+    }
+
+    package struct ConsoleAPICalled: DevToolsEvent {
+        package static let method = "Runtime.consoleAPICalled"
+        /// `log`, `error`, `warning` and others.
+        package var type: String
+        package var args: [RemoteObject]
+        package var timestamp: Double
+    }
+
+    package struct ExceptionThrown: DevToolsEvent {
+        package static let method = "Runtime.exceptionThrown"
+        package var timestamp: Double
+        package var exceptionDetails: Exception
+    }
+
+    package struct RemoteObject: Decodable, Sendable {
+        package var type: String
+        package var subtype: String?
+        package var description: String?
+        /// The value, if it is a string.
+        package var text: String?
+
+        private enum Keys: String, CodingKey { case type, subtype, description, value }
+
+        package init(from decoder: any Decoder) throws {
+            let members = try decoder.container(keyedBy: Keys.self)
+            type = try members.decode(String.self, forKey: .type)
+            subtype = try members.decodeIfPresent(String.self, forKey: .subtype)
+            description = try members.decodeIfPresent(String.self, forKey: .description)
+            text = type == "string" ? try members.decodeIfPresent(String.self, forKey: .value) : nil
+        }
+    }
+}
+
+/// The browser's own log messages about a page.
+package enum Log {
+    package struct Enable: DevToolsCommand {
+        package static let method = "Log.enable"
+        package typealias Answer = NoAnswer
+        package init() {}
+    }
+
+    package struct EntryAdded: DevToolsEvent {
+        package static let method = "Log.entryAdded"
+        package var entry: Entry
+        package struct Entry: Decodable, Sendable {
+            package var source: String
+            /// `verbose`, `info`, `warning` or `error`.
+            package var level: String
+            package var text: String
+            package var url: String?
+            package var timestamp: Double
+        }
+    }
+}

@@ -1,0 +1,78 @@
+import CLinux
+import Glibc
+import Synchronization
+
+/// A connection to one browser: one socket, one thread, any number of sessions.
+package final class DevToolsConnection: Sendable {
+    package let limits: DevToolsLimits
+    let core: ConnectionCore
+
+    /// - Parameter socket: a connected stream socket, whose other end the browser has as descriptors 3 and 4. The connection
+    ///   closes it.
+    /// - Throws: ``DevToolsError/Reason/closed`` if no descriptor is left.
+    package init(adopting socket: Int32, limits: DevToolsLimits = DevToolsLimits()) throws(DevToolsError) {
+        self.limits = limits
+        core = try ConnectionCore(socket, limits)
+        core.start()
+    }
+
+    deinit { core.close("the connection to the browser was released") }
+
+    /// The session of the browser itself.
+    package var browser: DevToolsSession { DevToolsSession(connection: self, id: nil) }
+
+    package func session(_ id: String) -> DevToolsSession { DevToolsSession(connection: self, id: id) }
+
+    package var statistics: DevToolsStatistics { core.statistics }
+
+    /// The reason why it was closed; nil while it is open.
+    package var closedBecause: DevToolsError? { core.closedBecause }
+
+    /// Fails all commands and ends all events immediately. The browser exits when its socket closes.
+    ///
+    /// - Parameter reason: the text for the errors of open commands.
+    package func close(_ reason: String = "the connection to the browser was closed") { core.close(reason) }
+
+    /// Waits until the connection closes and returns the reason. If the task is cancelled, it returns an error with the reason
+    /// `cancelled`.
+    package func waitUntilClosed() async -> DevToolsError { await core.waitUntilClosed() }
+
+    func call(_ method: String, params: [UInt8], session: String?, within limit: Duration?)
+        async throws(DevToolsError) -> JSONSlice
+    {
+        let id = core.nextID()
+        let bytes = Self.frame(id, method, params, session)
+        let limit = limit ?? limits.commandTimeout
+        let answer: PendingCall.Answer = await withTaskCancellationHandler {
+            await withCheckedContinuation { continuation in
+                let call = PendingCall(
+                    method: method, session: session, deadline: .now + limit, limit: limit,
+                    continuation: continuation)
+                core.send(id, call, bytes)
+                // The cancellation handler may have run before the command was registered.
+                if Task.isCancelled { core.abandon(id, DevToolsError(.cancelled, "\(method): the task was cancelled")) }
+            }
+        } onCancel: {
+            core.abandon(id, DevToolsError(.cancelled, "\(method): the task was cancelled"))
+        }
+        return try answer.get()
+    }
+
+    func post(_ method: String, params: [UInt8], session: String?) {
+        core.post(Self.frame(core.nextID(), method, params, session))
+    }
+
+    func subscribe(_ methods: [String], session: String?, _ subscriber: Subscriber) -> EventSubscription {
+        core.subscribe(methods, session: session, subscriber)
+    }
+
+    private static func frame(_ id: Int, _ method: String, _ params: [UInt8], _ session: String?) -> [UInt8] {
+        var bytes = Array("{\"id\":\(id),\"method\":\"\(method)\",".utf8)
+        // Session ids come from the browser and are hexadecimal, so they need no escaping.
+        if let session { bytes += "\"sessionId\":\"\(session)\",".utf8 }
+        bytes += "\"params\":".utf8
+        bytes += params
+        bytes += [UInt8(ascii: "}"), 0]
+        return bytes
+    }
+}

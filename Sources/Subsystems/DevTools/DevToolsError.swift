@@ -1,0 +1,80 @@
+/// Why a command failed or a sequence of events ended.
+package struct DevToolsError: Error, Sendable, Hashable, CustomStringConvertible {
+    package enum Reason: Sendable, Hashable {
+        /// The browser has exited, or we closed the connection.
+        case closed
+        /// The command's time limit was exceeded.
+        case timeout
+        /// The task was cancelled.
+        case cancelled
+        /// The browser returned an error, with this code and message.
+        case refused(code: Int, message: String)
+        /// The session's page was closed or detached.
+        case detached
+        /// The process of the session's page crashed. The page never answers again.
+        case crashed
+        /// The answer is larger than ``DevToolsLimits/messageBytesMax``.
+        case tooLarge
+        /// An answer or event has an unexpected format.
+        case malformed
+        /// The browser does not read: ``DevToolsLimits/unsentBytesMax`` bytes are waiting to be sent.
+        case overloaded
+        /// The subscriber's queue was full, and it wanted all events.
+        case overflow
+    }
+
+    package var reason: Reason
+    /// For people. It names the command, but contains none of its parameters.
+    package var message: String
+
+    package init(_ reason: Reason, _ message: String) {
+        self.reason = reason
+        self.message = message
+    }
+
+    package var description: String { message }
+
+    /// Whether further commands to the page or browser cannot succeed.
+    package var isFinal: Bool {
+        switch reason {
+        case .closed, .detached, .crashed: true
+        default: false
+        }
+    }
+}
+
+/// Limits of a connection.
+package struct DevToolsLimits: Sendable, Hashable {
+    /// The largest message to accept, in bytes. A larger one is skipped, and its command fails with `tooLarge`.
+    package var messageBytesMax: Int
+    /// Maximum number of bytes that can wait to be sent, if the browser does not read.
+    package var unsentBytesMax: Int
+    /// The time limit for commands that set none.
+    package var commandTimeout: Duration
+
+    package init(
+        messageBytesMax: Int = 256 << 20, unsentBytesMax: Int = 16 << 20, commandTimeout: Duration = .seconds(15)
+    ) {
+        self.messageBytesMax = messageBytesMax
+        self.unsentBytesMax = unsentBytesMax
+        self.commandTimeout = commandTimeout
+    }
+}
+
+/// Statistics of a connection since its start.
+package struct DevToolsStatistics: Sendable, Hashable {
+    /// Messages received.
+    package var received = 0
+    /// Commands sent.
+    package var sent = 0
+    /// Answers that arrived after their command had failed.
+    package var lateAnswers = 0
+    /// Messages that were too large or invalid.
+    package var dropped = 0
+    /// Commands that wait for an answer.
+    package var pending = 0
+    /// Subscribers to events.
+    package var subscribers = 0
+
+    package init() {}
+}

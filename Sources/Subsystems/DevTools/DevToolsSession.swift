@@ -1,0 +1,67 @@
+import FoundationEssentials
+
+/// One target of a browser (a page, a worker), or the browser itself.
+package struct DevToolsSession: Sendable {
+    package let connection: DevToolsConnection
+    /// Nil for the browser itself.
+    package let id: String?
+
+    /// Sends a command and waits for its answer.
+    ///
+    /// - Parameter limit: the time limit; nil for the connection's ``DevToolsLimits/commandTimeout``.
+    /// - Throws: ``DevToolsError``. After a timeout the browser may still run the command.
+    @discardableResult
+    package func send<Command: DevToolsCommand>(_ command: Command, within limit: Duration? = nil)
+        async throws(DevToolsError) -> Command.Answer
+    {
+        let answer = try await call(Command.method, command, within: limit)
+        do { return try Command.Answer(json: answer) } catch {
+            throw DevToolsError(.malformed, "the browser's answer to \(Command.method) has an unexpected format")
+        }
+    }
+
+    /// Sends a command that has no type here, and returns its answer as JSON.
+    package func call(_ method: String, _ params: some Encodable & Sendable, within limit: Duration? = nil)
+        async throws(DevToolsError) -> JSONSlice
+    {
+        let bytes: [UInt8]
+        do { bytes = Array(try JSONEncoder().encode(params)) } catch {
+            throw DevToolsError(.malformed, "the parameters of \(method) cannot be written as JSON")
+        }
+        return try await connection.call(method, params: bytes, session: id, within: limit)
+    }
+
+    /// Sends a command without waiting for its answer, which is counted as late. Use it if a failure does not matter.
+    package func post(_ command: some DevToolsCommand) {
+        guard let bytes = try? JSONEncoder().encode(command) else { return }
+        // `try?`: nothing depends on this command.
+        connection.post(type(of: command).method, params: Array(bytes), session: id)
+    }
+
+    /// Subscribes to events by their methods. The subscription is active when this returns, so subscribe before you enable the
+    /// domain.
+    ///
+    /// - Parameter capacity: how many events can wait in the queue.
+    package func events(_ methods: [String], capacity: Int = 1_024, overflow: EventOverflow = .dropOldest)
+        -> DevToolsEvents
+    {
+        let queue = EventQueue(capacity: capacity, overflow: overflow)
+        let subscription = connection.subscribe(methods, session: id, .queue(queue))
+        return DevToolsEvents(queue, subscription)
+    }
+
+    /// Subscribes to events of one type.
+    package func events<Event: DevToolsEvent>(
+        _ type: Event.Type, capacity: Int = 1_024, overflow: EventOverflow = .dropOldest
+    ) -> DevToolsEvents {
+        events([Event.method], capacity: capacity, overflow: overflow)
+    }
+
+    /// Calls `body` with each event, in order, on the connection's thread. It must return quickly, because it delays all other
+    /// messages. It can send commands with ``post(_:)``. The subscription ends when the returned value is released.
+    package func observe(_ methods: [String], _ body: @escaping @Sendable (DevToolsEventMessage) -> Void)
+        -> EventSubscription
+    {
+        connection.subscribe(methods, session: id, .observer(body))
+    }
+}

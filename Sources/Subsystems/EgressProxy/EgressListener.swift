@@ -1,0 +1,93 @@
+import AddressPolicy
+import Glibc
+import Synchronization
+
+/// A SOCKS 5 port on 127.0.0.1, with its own policy, limits and report.
+package final class EgressListener: Sendable {
+    private struct State {
+        var report = EgressReport()
+        /// Connections of clients, whether or not they have reached their server.
+        var connections = 0
+    }
+
+    /// The port for clients.
+    package let port: UInt16
+    package let policy: AddressPolicy
+    package let limits: EgressLimits
+    let id: UInt64
+    let descriptor: Int32
+    private let state = Mutex(State())
+    private let onRefusal: @Sendable () -> Void
+    private let onClose: @Sendable () -> Void
+
+    init(
+        id: UInt64, descriptor: Int32, port: UInt16, policy: AddressPolicy, limits: EgressLimits,
+        onRefusal: @escaping @Sendable () -> Void, onClose: @escaping @Sendable () -> Void
+    ) {
+        self.id = id
+        self.descriptor = descriptor
+        self.port = port
+        self.policy = policy
+        self.limits = limits
+        self.onRefusal = onRefusal
+        self.onClose = onClose
+    }
+
+    /// For the browser's option `--proxy-server`.
+    package var proxyServer: String { "socks5://127.0.0.1:\(port)" }
+
+    package var report: EgressReport { state.withLock { $0.report } }
+
+    /// Closes its connections and frees its port, shortly after this returns.
+    package func close() { onClose() }
+
+    // MARK: Called by the proxy's thread
+
+    /// Counts a new connection; false if the limit is reached.
+    func addConnection() -> Bool {
+        state.withLock { state in
+            guard state.connections < limits.connectionsMax, !isUsedUp(state.report) else { return false }
+            state.connections += 1
+            return true
+        }
+    }
+
+    func removeConnection(wasOpen: Bool) {
+        state.withLock { state in
+            state.connections -= 1
+            if wasOpen { state.report.open -= 1 }
+        }
+    }
+
+    func opened() {
+        state.withLock { state in
+            state.report.connections += 1
+            state.report.open += 1
+        }
+    }
+
+    /// Counts relayed bytes; false if the limit is exceeded.
+    func countBytes(sent: Int = 0, received: Int = 0) -> Bool {
+        state.withLock { state in
+            state.report.bytesSent += sent
+            state.report.bytesReceived += received
+            return !isUsedUp(state.report)
+        }
+    }
+
+    func failed(_ failure: EgressFailure) {
+        var isRefusal = false
+        if case .refused = failure.reason { isRefusal = true }
+        state.withLock { state in
+            state.report.failureCount += 1
+            if isRefusal { state.report.refusedCount += 1 }
+            if state.report.failures.count == EgressReport.failuresMax { state.report.failures.removeFirst() }
+            state.report.failures.append(failure)
+        }
+        if isRefusal { onRefusal() }
+    }
+
+    private func isUsedUp(_ report: EgressReport) -> Bool {
+        limits.bytesMax.map { report.bytesSent + report.bytesReceived > $0 } ?? false
+    }
+}

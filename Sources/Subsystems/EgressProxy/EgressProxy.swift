@@ -1,0 +1,90 @@
+import AddressPolicy
+import CLinux
+import Glibc
+import Synchronization
+
+/// # EgressProxy
+///
+/// The only way for browsers to reach the network. So ``AddressPolicy`` applies to every connection: also after redirects, and
+/// also those of scripts, workers and web sockets.
+///
+/// ```
+///  page ──SOCKS 5──▶ listener (its own port on 127.0.0.1) ── opened by another user: closed
+///                      │ host, port
+///                      ▼
+///                  NameResolver ──▶ addresses ──▶ AddressPolicy checks each ──▶ connect to that address ──▶ relay bytes
+///                                                     └─ none is allowed: refused, counted and reported
+/// ```
+///
+/// Why a proxy: the browser can show what a page requests (`Fetch`), but not the resolved address, web sockets or prefetches. The
+/// proxy resolves a name once and connects to the address that it checked, so DNS rebinding has no effect.
+///
+/// Why SOCKS: the proxy sees host and port, and after that only bytes. It parses no HTTP, so it cannot parse it differently than
+/// the server. It has no keys and never answers in place of a server: a failed connection is an error to the page.
+///
+/// Why a port for each listener: browsers send no user name with SOCKS, so the port identifies the tab. Other users of the
+/// machine can connect to it too. The proxy asks the kernel which user opened a connection, and closes those of other users.
+package final class EgressProxy: Sendable {
+    private let loop: EgressLoop
+    private let ids = Atomic<UInt64>(0)
+
+    /// - Parameters:
+    ///   - user: the id of the user that browsers run as. Only its connections are accepted.
+    ///   - connectionsMax: the limit for all listeners together.
+    ///   - nameThreads: how many names are resolved at once.
+    package convenience init(user: UInt32, connectionsMax: Int = 8_192, nameThreads: Int = 8) {
+        self.init(
+            user: user, connectionsMax: connectionsMax,
+            names: NameResolver(threads: nameThreads, waitingMax: Self.waitingNamesMax))
+    }
+
+    private static let waitingNamesMax = 4_096
+
+    init(user: UInt32, connectionsMax: Int, names: NameResolver) {
+        loop = EgressLoop(user: user, connectionsMax: connectionsMax, names: names)
+        startThread(named: "egress") { [loop] in loop.run() }
+    }
+
+    deinit { loop.inbox.post(.close(nil)) }
+
+    /// Opens a listener on a free port.
+    ///
+    /// - Parameter onRefusal: called on the proxy's thread when the policy refuses a connection.
+    /// - Throws: ``EgressError`` if no port or descriptor is left.
+    package func openListener(
+        policy: AddressPolicy, limits: EgressLimits = EgressLimits(), onRefusal: @escaping @Sendable () -> Void = {}
+    ) throws(EgressError) -> EgressListener {
+        let (descriptor, port) = try Sockets.listen()
+        let id = ids.add(1, ordering: .relaxed).newValue
+        let inbox = loop.inbox
+        let listener = EgressListener(
+            id: id, descriptor: descriptor, port: port, policy: policy, limits: limits, onRefusal: onRefusal,
+            onClose: { inbox.post(.closeListener(id)) })
+        if !inbox.post(.openListener(listener)) {
+            Glibc.close(descriptor)
+            throw EgressError("the proxy is closed")
+        }
+        return listener
+    }
+
+    /// Closes all listeners and returns when the thread has ended.
+    package func close() async {
+        await withCheckedContinuation { continuation in
+            if !loop.inbox.post(.close(continuation)) { continuation.resume() }
+        }
+    }
+}
+
+package struct EgressError: Error, Sendable, Hashable, CustomStringConvertible {
+    package let description: String
+    init(_ description: String) { self.description = description }
+}
+
+/// A request to the proxy's thread.
+enum EgressMessage: Sendable {
+    case openListener(EgressListener)
+    case closeListener(UInt64)
+    /// The addresses of the host for a waiting connection.
+    case resolved(UInt64, [IPAddress])
+    case close(CheckedContinuation<Void, Never>?)
+}

@@ -1,0 +1,70 @@
+import AddressPolicy
+
+/// Why a client's connection failed.
+package struct EgressFailure: Sendable, Hashable {
+    package enum Reason: Sendable, Hashable {
+        /// The policy does not allow its address.
+        case refused(AddressKind)
+        /// The name has no address.
+        case noName
+        /// The connection failed; the system's error message.
+        case notReachable(String)
+        /// It took too long.
+        case timeout
+        /// The limit on connections or bytes is reached.
+        case limit
+    }
+
+    /// The name or address that the client sent. Do not trust it.
+    package var host: String
+    package var port: UInt16
+    package var reason: Reason
+
+    package init(host: String, port: UInt16, reason: Reason) {
+        self.host = host
+        self.port = port
+        self.reason = reason
+    }
+}
+
+/// Statistics of a listener since it was opened.
+package struct EgressReport: Sendable, Hashable {
+    /// Connections that reached their server.
+    package var connections = 0
+    /// Those of them that are open now.
+    package var open = 0
+    package var bytesSent = 0
+    package var bytesReceived = 0
+    /// Connections that the policy refused.
+    package var refusedCount = 0
+    /// Connections that failed, including refused ones.
+    package var failureCount = 0
+    /// The latest failures, oldest first; at most ``failuresMax``.
+    package var failures: [EgressFailure] = []
+
+    package static let failuresMax = 100
+
+    package init() {}
+}
+
+/// Limits of one listener.
+package struct EgressLimits: Sendable, Hashable {
+    /// Maximum number of connections at once, including those that are still connecting. Browsers open up to six per host.
+    package var connectionsMax: Int
+    /// Maximum number of bytes in both directions together, for as long as the listener is open; nil means no limit.
+    package var bytesMax: Int?
+    /// The time limit for the handshake, resolving the host, and connecting.
+    package var connectTimeout: Duration
+    /// A connection is closed after this long without any data.
+    package var idleTimeout: Duration
+
+    package init(
+        connectionsMax: Int = 256, bytesMax: Int? = nil, connectTimeout: Duration = .seconds(15),
+        idleTimeout: Duration = .seconds(300)
+    ) {
+        self.connectionsMax = connectionsMax
+        self.bytesMax = bytesMax
+        self.connectTimeout = connectTimeout
+        self.idleTimeout = idleTimeout
+    }
+}

@@ -1,0 +1,234 @@
+import FleetObservability
+import Foundation
+import HTTPTypes
+import Hummingbird
+import Logging
+import NIOCore
+import ServiceLifecycle
+
+/// The administration interface of a process: health, readiness and metrics.
+///
+/// ```
+///  GET /livez  /liveness     the process runs                       no token
+///  GET /readyz /readiness    it can work                            no token; with ?verbose, like /health
+///  GET /health               all health checks                      needs the token, if one is set
+///  GET /health/{part}
+///  GET /metrics              Prometheus' text, or OpenMetrics
+///  GET /…                    extra pages, see ``AdminPage``
+/// ```
+///
+/// It is read-only, and never shows the payload of a job.
+package final class AdminService: Service {
+    package struct Configuration: Sendable {
+        package var address: HTTPAddress
+        /// Required if the address can be reached from other machines.
+        package var token: BearerToken?
+        /// The name of the process in tables and logs.
+        package var name: String
+        /// The kind of process, such as `worker`.
+        package var kind: String
+        package var version: String
+
+        package init(address: HTTPAddress, token: BearerToken?, name: String, kind: String, version: String) {
+            self.address = address
+            self.token = token
+            self.name = name
+            self.kind = kind
+            self.version = version
+        }
+    }
+
+    private let configuration: Configuration
+    private let listener: Listener
+    private let registry: MetricsRegistry
+    private let monitor: HealthMonitor
+    private let pages: [AdminPage]
+    private let onReady: @Sendable (HTTPAddress) -> Void
+
+    /// The maximum number of open connections.
+    static let connectionsMax = 64
+
+    /// - Parameter onReady: called with the address as soon as the server listens.
+    package init(
+        _ configuration: Configuration, _ registry: MetricsRegistry, _ monitor: HealthMonitor, pages: [AdminPage] = [],
+        logger: Logger,
+        onReady: @escaping @Sendable (HTTPAddress) -> Void = { _ in }
+    ) {
+        self.configuration = configuration
+        listener = Listener(
+            address: configuration.address, connectionsMax: Self.connectionsMax, idleTimeout: .seconds(120),
+            name: "administration", logger: logger)
+        self.registry = registry
+        self.monitor = monitor
+        self.pages = pages
+        self.onReady = onReady
+    }
+
+    /// - Throws: ``HTTPListenError``
+    package func run() async throws {
+        let router = Router()
+        for path in ["livez", "liveness"] as [RouterPath] {
+            router.get(path) { request, _ in self.liveness(request) }
+        }
+        for path in ["readyz", "readiness"] as [RouterPath] {
+            router.get(path) { request, _ in await self.readiness(request) }
+        }
+        router.get("health") { request, _ in
+            if let refusal = self.refusal(request) { return refusal }
+            return self.document(await self.monitor.report())
+        }
+        router.get("health/:part") { request, context in
+            if let refusal = self.refusal(request) { return refusal }
+            let name = context.parameters.get("part") ?? ""
+            guard let part = await self.monitor.report(of: name) else {
+                return Self.text(.notFound, "there is no health check '\(name.prefix(40))'; /health lists them\n")
+            }
+            return Self.json(part.health.status < .fail ? .ok : .serviceUnavailable, HealthDocument.Part(part))
+        }
+        router.get("metrics") { request, _ in
+            if let refusal = self.refusal(request) { return refusal }
+            let format = ExpositionFormat(accepting: request.headers[values: .accept])
+            return Response(
+                status: .ok, headers: [.contentType: format.contentType],
+                body: ResponseBody(byteBuffer: ByteBuffer(string: self.registry.exposition(format))))
+        }
+        for page in pages {
+            router.get(RouterPath(page.path)) { request, _ in
+                if let refusal = self.refusal(request) { return refusal }
+                return await self.answer(page, request)
+            }
+        }
+        try await listener.serve(
+            router.buildResponder(), onReady: onReady, onShutdown: { self.monitor.stage = .stopping })
+    }
+
+    // MARK: Answers
+
+    /// An answer shows that the process still runs tasks. This does not check the broker and the database, because a restart
+    /// would not fix them.
+    private func liveness(_ request: Request) -> Response {
+        Self.isVerbose(request)
+            ? Self.text(.ok, "[+]tasks ok\nlivez check passed\n") : Self.text(.ok, "ok\n")
+    }
+
+    private func readiness(_ request: Request) async -> Response {
+        let isVerbose = Self.isVerbose(request)
+        if isVerbose, let refusal = refusal(request) { return refusal }
+        let report = await monitor.report()
+        let status: HTTPResponse.Status = report.isReady ? .ok : .serviceUnavailable
+        guard isVerbose else { return Self.text(status, report.isReady ? "ok\n" : "not ready\n") }
+        var lines = [report.stage == .serving ? "[+]stage ok" : "[-]stage \(report.stage)"]
+        for part in report.parts {
+            let isGood = part.health.status < .fail || !part.isNeeded
+            let words = part.health.reason.map { ": \($0)" } ?? ""
+            lines.append("[\(isGood ? "+" : "-")]\(part.name) \(part.health.status)\(words)")
+        }
+        lines.append("readyz check \(report.isReady ? "passed" : "failed")")
+        return Self.text(status, lines.joined(separator: "\n") + "\n")
+    }
+
+    private func document(_ report: HealthReport) -> Response {
+        Self.json(
+            report.status < .fail ? .ok : .serviceUnavailable,
+            HealthDocument(
+                status: report.status.rawValue, process: configuration.kind, name: configuration.name,
+                version: configuration.version, stage: "\(report.stage)", uptime: report.uptime / .seconds(1),
+                parts: Dictionary(uniqueKeysWithValues: report.parts.map { ($0.name, HealthDocument.Part($0)) })))
+    }
+
+    private func answer(_ page: AdminPage, _ request: Request) async -> Response {
+        let query = Dictionary(request.uri.queryParameters.map { (String($0.key), String($0.value)) }) { $1 }
+        var response: Response
+        do {
+            let answer = try await request.body.consumeWithCancellationOnInboundClose { _ in
+                try await cancelWhenGracefulShutdown { try await page.answer(query) }
+            }
+            response = Self.text(.init(code: answer.status), answer.text)
+            response.headers[.contentType] = answer.contentType
+            for (name, value) in answer.headers {
+                if let name = HTTPField.Name(name) { response.headers[name] = value }
+            }
+        } catch is CancellationError {
+            response = Self.text(.serviceUnavailable, "this process is stopping\n")
+        } catch {
+            response = Self.text(.internalServerError, "\(error)\n")
+        }
+        // The connection was read past the request, to notice if the client disconnects. So it cannot be reused.
+        response.headers[.connection] = "close"
+        return response
+    }
+
+    private func refusal(_ request: Request) -> Response? {
+        guard let token = configuration.token, token.verdict(on: request.headers) != .valid else { return nil }
+        var response = Self.text(
+            .unauthorized, "send the token of admin.token or admin.token_file: Authorization: Bearer …\n")
+        response.headers[.wwwAuthenticate] = "Bearer"
+        return response
+    }
+
+    private static func isVerbose(_ request: Request) -> Bool { request.uri.queryParameters["verbose"] != nil }
+
+    private static func text(_ status: HTTPResponse.Status, _ text: String) -> Response {
+        Response(
+            status: status, headers: [.contentType: "text/plain; charset=utf-8", .cacheControl: "no-store"],
+            body: ResponseBody(byteBuffer: ByteBuffer(string: text)))
+    }
+
+    private static func json(_ status: HTTPResponse.Status, _ document: some Encodable) -> Response {
+        let encoder = JSONEncoder()
+        encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes, .prettyPrinted]
+        // Only a number that is NaN or infinite cannot be encoded, and no check reports one.
+        guard var data = try? encoder.encode(document) else {
+            return text(.internalServerError, "the health of this process cannot be written as JSON\n")
+        }
+        data.append(UInt8(ascii: "\n"))
+        return Response(
+            status: status, headers: [.contentType: "application/json", .cacheControl: "no-store"],
+            body: ResponseBody(byteBuffer: ByteBuffer(bytes: data)))
+    }
+}
+
+/// The JSON form of a health report.
+private struct HealthDocument: Encodable {
+    struct Part: Encodable {
+        let part: HealthReport.Part
+
+        init(_ part: HealthReport.Part) { self.part = part }
+
+        func encode(to encoder: any Encoder) throws {
+            var container = encoder.container(keyedBy: Key.self)
+            let health = part.health
+            try container.encode(health.status.rawValue, forKey: Key("status"))
+            try container.encode(part.isNeeded, forKey: Key("needed"))
+            try container.encodeIfPresent(health.reason, forKey: Key("reason"))
+            try container.encodeIfPresent(
+                health.lastSuccess.map { Self.rounded((.now - $0) / .seconds(1)) }, forKey: Key("last_success_age_s"))
+            for (name, fact) in health.facts {
+                switch fact {
+                case .number(let number): try container.encode(Self.rounded(number), forKey: Key(name))
+                case .text(let text): try container.encode(text, forKey: Key(name))
+                case .flag(let flag): try container.encode(flag, forKey: Key(name))
+                }
+            }
+        }
+
+        private static func rounded(_ number: Double) -> Double { (number * 1_000).rounded() / 1_000 }
+    }
+
+    struct Key: CodingKey {
+        let stringValue: String
+        var intValue: Int? { nil }
+        init(_ name: String) { stringValue = name }
+        init?(stringValue: String) { self.stringValue = stringValue }
+        init?(intValue: Int) { nil }
+    }
+
+    let status, process, name, version, stage: String
+    let uptime: Double
+    let parts: [String: Part]
+
+    enum CodingKeys: String, CodingKey {
+        case status, process, name, version, stage, parts
+        case uptime = "uptime_s"
+    }
+}

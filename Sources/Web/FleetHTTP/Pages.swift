@@ -1,0 +1,114 @@
+import HTTPTypes
+import Hummingbird
+import NIOCore
+
+/// Pages for people, which `gaia web` serves beside its API. They check by themselves who is signed in.
+///
+/// The server refuses forms of other sites, and adds the security headers to every response.
+package protocol Pages: Sendable {
+    /// - Parameter path: such as `/jobs`.
+    func serves(_ path: String) -> Bool
+
+    /// - Parameter readForm: reads the fields of a POST request, if its body has at most this many bytes. Let its errors pass.
+    func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws -> PageResponse
+}
+
+/// The head of a GET request, or of a POST request that comes from one of our pages.
+package struct PageRequest: Sendable {
+    package let isPost: Bool
+    package let path: String
+    package let query: [String: String]
+    /// Each as `NAME=VALUE`.
+    package let cookies: [String]
+    /// For a POST request: whether the browser uses HTTPS, to a proxy.
+    package let isSecure: Bool
+}
+
+package struct PageResponse: Sendable {
+    package var status: Int
+    package var type: String
+    package var body: String
+    /// The headers `Location` and `Set-Cookie`.
+    package var location, cookie: String?
+    /// Whether browsers can keep it for good.
+    package var isImmutable = false
+
+    package init(_ body: String, type: String = "text/html", status: Int = 200) {
+        (self.body, self.type, self.status) = (body, type, status)
+    }
+
+    package static func redirect(to location: String, cookie: String? = nil) -> PageResponse {
+        var response = PageResponse("", status: 303)
+        (response.location, response.cookie) = (location, cookie)
+        return response
+    }
+}
+
+extension Pages {
+    /// - Throws: ``Problem`` for requests that no page of ours would send.
+    func respond(
+        to request: Request, _ target: RequestTarget, on channel: any Channel, bodyTimeout: Duration,
+        _ isBodyRead: inout Bool
+    ) async throws -> Response {
+        guard [.get, .head, .post].contains(request.method) else {
+            var problem = Problem(.methodNotAllowed, "pages support only GET, HEAD and POST")
+            problem.headers[.allow] = "GET, HEAD, POST"
+            throw problem
+        }
+        guard request.method != .post || request.isSameOrigin else {
+            throw Problem(
+                .forbidden, "the form comes from another site; if you use a proxy, let it pass on the header Host")
+        }
+        let cookies = request.headers[values: .cookie].flatMap { $0.split { $0 == ";" || $0 == " " } }
+        let head = PageRequest(
+            isPost: request.method == .post, path: target.path, query: try storable(target.query),
+            cookies: cookies.map { String($0) }, isSecure: request.headers[.origin]?.hasPrefix("https://") == true)
+        let page = try await answer(head) { limit in
+            let timer = channel.eventLoop.scheduleTask(in: TimeAmount(bodyTimeout)) { channel.close(promise: nil) }
+            defer { timer.cancel() }
+            do {
+                let body = try await request.body.collect(upTo: limit)
+                guard request.headers[.contentLength].map({ Int($0) == body.readableBytes }) == true else {
+                    throw Problem.badRequest("the form did not arrive completely; send it again, with Content-Length")
+                }
+                isBodyRead = true
+                return try storable(RequestTarget.read(query: String(buffer: body)[...]))
+            } catch is NIOTooManyBytesError {
+                throw Problem.tooLarge("this form can have at most \(limit) bytes; use the command line for more")
+            }
+        }
+        var headers = securityHeaders
+        headers[.contentType] = "\(page.type); charset=utf-8"
+        headers[.cacheControl] = page.isImmutable ? "max-age=31536000, immutable" : "no-store"
+        headers[.location] = page.location
+        headers[.setCookie] = page.cookie
+        return Response(
+            status: .init(code: page.status), headers: headers, body: .init(byteBuffer: ByteBuffer(string: page.body)))
+    }
+
+    private func storable(_ fields: [String: String]) throws -> [String: String] {
+        if fields.values.contains(where: { $0.utf8.contains(0) }) {
+            throw Problem.badRequest("a field contains NUL; remove it")
+        }
+        return fields
+    }
+}
+
+// `!`: both are valid names of headers.
+private let fetchSite = HTTPField.Name("Sec-Fetch-Site")!
+private let securityHeaders: HTTPFields = [
+    .contentSecurityPolicy: """
+    default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+    base-uri 'none'; frame-ancestors 'none'
+    """,
+    .xContentTypeOptions: "nosniff", HTTPField.Name("Referrer-Policy")!: "same-origin",
+]
+
+extension Request {
+    /// Scripts cannot set these headers. Browsers send the first only over HTTPS and to this machine, and the second with every POST.
+    fileprivate var isSameOrigin: Bool {
+        if let site = headers[fetchSite] { return site == "same-origin" }
+        guard let origin = headers[.origin], let host = head.authority else { return false }
+        return origin == "http://\(host)" || origin == "https://\(host)"
+    }
+}

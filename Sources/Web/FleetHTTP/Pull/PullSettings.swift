@@ -1,0 +1,43 @@
+import FleetModel
+import FleetStore
+import RootedFiles
+
+/// The settings `pull.…`.
+package struct PullSettings: SettingGroup {
+    package var lease: Duration = FleetStore.leaseDefault
+    package var affinityWait: Duration = .seconds(5)
+    package var url = "http://\(HTTPSettings.listenDefault)"
+    package var token: String?
+    package var tokenFile: String?
+
+    package init() {}
+
+    package static let sections = [
+        "pull": "Workers and AI coding sessions that claim jobs over HTTP (docs/pull-workers.md)."
+    ]
+
+    package static let settings: [Setting<PullSettings>] = [
+        .duration(
+            "pull.lease_ms", \.lease, 1_000...3_600_000,
+            "How long a pull worker keeps its jobs without a heartbeat. It sends three heartbeats in this time."),
+        .duration(
+            "pull.affinity_wait_ms", \.affinityWait, 0...3_600_000,
+            "How long a task is reserved for the sessions that prefer its lesson."),
+        .text("pull.url", \.url, "For gaia mcp: the address of gaia web."),
+        .text("pull.token", \.token, example: "gaia_0123abcd", "For gaia mcp: an access token from 'gaia token add'."),
+        .text(
+            "pull.token_file", \.tokenFile, example: "/run/secrets/gaia-pull-token", "A file that contains that token."),
+    ]
+}
+
+/// The secret of an access token. The ledger stores only its hash.
+package enum AccessSecret {
+    /// 256 random bits. The prefix lets secret scanners recognise it.
+    package static func random(prefix: String = "gaia_") -> String {
+        prefix + (0..<64).map { _ in String(UInt8.random(in: 0..<16), radix: 16) }.joined()
+    }
+
+    package static func hash(_ secret: String) throws -> String {
+        try FileDigest.hexadecimal(.sha256, of: Array(secret.utf8))
+    }
+}

@@ -1,0 +1,153 @@
+import FleetModel
+import Testing
+
+@testable import UsabilityFeature
+
+@Suite("Alerts", .timeLimit(.minutes(30)))
+struct AlertTests {
+    @Test("An alert escalates, is acknowledged and closed, and each step is one event")
+    func life() async throws {
+        try await TestSchool.use { school in
+            try await school.record(school.events(.error, "ada", times: 5))
+            try await school.tick()
+            #expect(
+                try await school.rows("select teacher, learner, alert_state from usability.struggling") == [
+                    "kim,ada,open"
+                ])
+            try await school.run("update usability.alert set opened_at = now() - interval '3 minutes'")
+            try await school.tick()
+            #expect(try await school.answer("ada", "acknowledged"))
+            try await school.record(school.events(.correct, "ada", ago: -1))
+            #expect(try await school.answer("ada", "helped"))
+            for late in ["acknowledged", "helped", "false_alarm"] { #expect(try await !school.answer("ada", late)) }
+            #expect(
+                try await school.rows("select topic from gaia.outbox order by id")
+                    == ["open", "escalated", "acknowledged", "helped"].map { "class.7b.alert.\($0)" })
+            try await school.run(
+                """
+                update usability.alert set created_at = now() - interval '9 minutes', closed_at = now() - interval '6 minutes';
+                """)
+            try await school.record(school.events(.correct, "ada", ago: 300))
+            try await school.tick()
+            #expect(try await school.rows("select intervention, outcome from usability.alert") == ["drew it,recovered"])
+        }
+    }
+
+    @Test(
+        "A teacher gets a limited number of alerts over all classes: first those not yet helped, then the most urgent")
+    func budget() async throws {
+        try await TestSchool.use { school in
+            try await school.store.setClass("8a", teacher: "kim", alertsMax: 1)
+            try await school.record(school.events(.help, "ada"))
+            try await school.record(
+                school.events(.error, "ben", times: 5) + school.events(.error, "cy", times: 7, in: "8a"))
+            #expect(try await school.alerts() == ["ada,open", "ben,queued", "cy,queued"])
+            try await school.answer("ada", "helped")
+            try await school.record(school.events(.help, "ada", ago: -1))
+            #expect(try await school.alerts() == ["ada,helped", "ada,queued", "ben,queued", "cy,open"])
+            try await school.record(school.events(.correct, "cy", ago: -1, in: "8a"))
+            #expect(try await school.alerts() == ["ada,helped", "ada,queued", "ben,open", "cy,ended"])
+        }
+    }
+
+    @Test("An alert gets stronger reasons, and an item that was only opened does not count as hard")
+    func stronger() async throws {
+        try await TestSchool.use { school in
+            var opened = school.events(.attempt, "ada", ago: -20)[0]
+            opened.item = "6"
+            for events in [school.events(.error, "ada", times: 5), school.events(.help, "ada", ago: -1), [opened]] {
+                try await school.record(events)
+            }
+            #expect(
+                try await school.rows("select score, reasons #>> '{0,text}' from usability.alert") == [
+                    "0.985,asked for help"
+                ])
+            #expect(try await school.rows("select item, struggled from usability.heat") == ["5,1"])
+        }
+    }
+
+    @Test("After a false alarm, a learner needs new and stronger evidence")
+    func falseAlarm() async throws {
+        try await TestSchool.use { school in
+            try await school.record(school.events(.error, "ada", times: 5))
+            try await school.answer("ada", "false_alarm")
+            try await school.run("update usability.member set ended_at = 'epoch'")
+            try await school.record(school.events(.error, "ada", times: 5, ago: -1))
+            #expect(try await school.alerts() == ["ada,false_alarm"])
+            try await school.record(school.events(.error, "ada", times: 2, ago: -2))
+            #expect(try await school.alerts() == ["ada,false_alarm", "ada,open"])
+        }
+    }
+
+    @Test("A learner in two classes has a state in each, and without a teacher an alert escalates at once")
+    func twoClasses() async throws {
+        try await TestSchool.use { school in
+            try await school.record(
+                school.events(.error, "ada", times: 3) + school.events(.error, "ada", times: 5, in: "club"))
+            #expect(try await school.rows("select class, state from usability.alert") == ["club,escalated"])
+            try await school.tick()
+            #expect(
+                try await school.rows(
+                    "select class, learners #>> '{ada,state}', heat #>> '{0,struggled}' from usability.snapshot order by 1"
+                )
+                    == ["7b,slowing,0", "club,struggling,1"])
+        }
+    }
+
+    @Test("A review finds a learner who has given up, unless the fleet is behind", arguments: [false, true])
+    func review(isLate: Bool) async throws {
+        try await TestSchool.use { school in
+            try await school.record(school.events(.error, "ada", times: 4, ago: 120))
+            #expect(try await school.rows("select state from usability.member") == ["system_slow"])
+            // As if the events had arrived in time.
+            try await school.run(
+                """
+                update usability.member set history = overlay(history placing int8send(0) from 1);
+                update usability.class set working_since = now() - interval '1 hour'
+                """)
+            try await school.store.review(enqueuedAt: WallClock.milliseconds - (isLate ? 100_000 : 0))
+            #expect(
+                try await school.rows("select state from usability.member") == [isLate ? "system_slow" : "struggling"])
+        }
+    }
+
+    @Test("While no worker runs, one review waits and teachers see that the system is slow")
+    func stalled() async throws {
+        try await TestSchool.use { school in
+            try await school.tick()
+            #expect(try await school.rows("select from gaia.job").isEmpty)
+            try await school.record(school.events(.correct, "ada"))
+            try await school.tick()
+            try await school.run("update usability.upkeep set review_due_at = review_due_at - interval '1 minute'")
+            try await school.tick()
+            #expect(try await school.rows("select type from gaia.job") == ["usability.review.v1"])
+            #expect(try await school.rows("select state from usability.learner_state") == ["system_slow"])
+            try await school.store.review(enqueuedAt: WallClock.milliseconds)
+            #expect(try await school.rows("select state from usability.learner_state") == ["working"])
+        }
+    }
+
+    @Test("The database computes the times of a cohort as the detector does, and new answers are compared with them")
+    func cohort() async throws {
+        try await TestSchool.use { school in
+            func answer(_ learner: String, _ time: Int, ago: Int64 = 0) -> LearnerEvent {
+                var event = school.events(.correct, learner, ago: ago)[0]
+                event.durationMs = time
+                return event
+            }
+            let times = [8_000, 9_000, 10_000, 12_000, 15_000, 900_000]
+            try await school.record(times.map { answer("l\($0)", $0) })
+            try await school.store.review(enqueuedAt: WallClock.milliseconds)
+            let expected = try #require(AnswerTimes(milliseconds: times))
+            #expect(
+                try await school.rows(
+                    "select abs(median - \(expected.median)) + abs(deviation - \(expected.deviation)) < 1e-9 from usability.cohort"
+                ) == ["t"])
+            try await school.record((1...8).map { answer("ada", 10_000, ago: $0) } + [answer("ada", 65_000)])
+            #expect(
+                try await school.rows("select reason from usability.member where learner = 'ada'") == [
+                    "6 times slower than usual, and slower than others"
+                ])
+        }
+    }
+}

@@ -1,0 +1,183 @@
+import FleetModel
+import FoundationEssentials
+import TestSupport
+import Testing
+
+@testable import UsabilityFeature
+
+/// A learner whose clock the test moves.
+private struct Script {
+    var detector = Detector()
+    var now: Milliseconds = 1_800_000_000_000
+    var threshold = Detector.thresholdDefault
+    var workingSince: Milliseconds? = 0
+    var cohort: AnswerTimes?
+    var item = "1"
+    private(set) var alerts = 0
+    private(set) var signals: [Signal] = []
+
+    var state: LearnerState { detector.state }
+    var kinds: [Signal.Kind] { signals.map(\.kind) }
+
+    /// Each answer and target is a new one, unless `content` is given.
+    mutating func act(
+        _ kind: LearnerEvent.Kind, times: Int = 1, after seconds: Double = 5, content: String? = nil, waitMs: Int? = nil
+    ) {
+        for _ in 0..<times {
+            now += Milliseconds(seconds * 1_000)
+            var event = LearnerEvent(
+                kind, id: "e", at: Date(milliseconds: now), classID: "c", learner: "l", lesson: "l", item: item)
+            (event.answer, event.target) = (content ?? "\(now)", content ?? "\(now)")
+            (event.durationMs, event.waitMs) = (Int(seconds * 1_000), waitMs)
+            detector.history.add(event, cohort: cohort)
+            wait(0)
+        }
+    }
+
+    mutating func wait(_ seconds: Milliseconds) {
+        now += seconds * 1_000
+        let assessment = detector.assess(at: now, threshold: threshold, workingSince: workingSince)
+        signals = assessment.signals
+        if assessment.change == .raiseAlert { alerts += 1 }
+    }
+}
+
+@Suite("The struggle detector")
+struct DetectorTests {
+    @Test("An episode has one alert, and the next one waits for the cool-down unless the learner asks")
+    func episodes() {
+        var learner = Script()
+        let states = (1...5).map { _ in
+            learner.act(.error)
+            return learner.state
+        }
+        #expect(states == [.working, .working, .slowing, .slowing, .struggling])
+        learner.act(.error, times: 30)
+        learner.act(.correct)
+        #expect(learner.state == .working && learner.alerts == 1)
+        learner.act(.error, times: 5)
+        #expect(learner.state == .struggling && learner.alerts == 1)
+        var asking = learner
+        asking.act(.help)
+        learner.wait(180)
+        #expect(learner.alerts == 2 && asking.alerts == 2)
+    }
+
+    @Test(
+        "Each signal needs enough events, and none of these alone raises an alert",
+        arguments: [
+            (LearnerEvent.Kind.click, 4, Signal.Kind.rapidClicks), (.undo, 4, .undoLoop), (.hint, 2, .helpDensity),
+            (.error, 2, .identicalRetries),
+        ])
+    func signals(_ kind: LearnerEvent.Kind, _ count: Int, _ signal: Signal.Kind) {
+        var learner = Script()
+        learner.act(kind, times: count - 1, after: 0.3, content: "same")
+        #expect(learner.kinds == [])
+        learner.act(kind, after: 0.3, content: "same")
+        #expect(learner.signals.first { $0.kind == signal }?.events.count == count)
+        learner.act(kind, times: kind == .error ? 1 : 50, after: 0.3, content: "same")
+        #expect(learner.alerts == 0)
+    }
+
+    @Test("A level holds until the score is well below where it began")
+    func hysteresis() {
+        var learner = Script()
+        learner.act(.hint, times: 3, after: 30)
+        #expect(learner.state == .working)
+        learner.act(.hint, after: 25)
+        learner.act(.click, after: 40)
+        #expect(learner.state == .slowing && learner.signals.map(\.events.count) == [3])
+        learner.act(.click, after: 30)
+        #expect(learner.state == .working)
+    }
+
+    @Test("An answer is slow only if it is slow for the learner and for the item", arguments: [10, 60], [10, 60])
+    func latency(own: Int, others: Int) {
+        var learner = Script()
+        learner.cohort = AnswerTimes(milliseconds: [900, 950, 1_000, 1_100, 90_000].map { $0 * others })
+        learner.act(.correct, times: 8, after: Double(own))
+        learner.act(.correct, after: 60)
+        #expect(learner.kinds == (own == 10 && others == 10 ? [.latency] : []))
+    }
+
+    @Test("Silence and leaving count only while the class works", arguments: [true, false], [true, false])
+    func silence(classWorks: Bool, leaves: Bool) {
+        var learner = Script()
+        learner.act(.error, times: 4)
+        if leaves { learner.act(.leave) }
+        learner.workingSince = classWorks ? 0 : nil
+        learner.wait(100)
+        #expect(
+            learner.kinds == (classWorks ? [.errorStreak, leaves ? .leaving : .idle] : leaves ? [] : [.errorStreak]))
+        #expect(learner.alerts == (classWorks ? 1 : 0))
+        learner.wait(500)
+        #expect(learner.state == .away)
+    }
+
+    @Test("A request for help lasts while the learner waits or does other items")
+    func request() {
+        var learner = Script()
+        learner.act(.help)
+        learner.item = "2"
+        learner.act(.correct)
+        learner.wait(900)
+        #expect(learner.state == .struggling)
+        learner.item = "1"
+        learner.act(.correct)
+        #expect(learner.state == .working && learner.alerts == 1)
+    }
+
+    @Test("Two events are too few for an alert, also with the lowest threshold")
+    func evidence() {
+        var learner = Script()
+        learner.threshold = 0.5
+        learner.act(.error, times: 2, content: "same")
+        learner.wait(100)
+        #expect(learner.kinds.count == 3 && learner.state == .slowing)
+    }
+
+    @Test("A slow app explains repeats and clicks, but not different wrong answers")
+    func slowApp() {
+        var learner = Script()
+        learner.act(.click, times: 8, after: 0.2, content: "submit")
+        learner.act(.error, times: 8, content: "same", waitMs: 4_000)
+        #expect(learner.state == .systemSlow && learner.alerts == 0)
+        learner.wait(60)
+        #expect(learner.state == .working)
+        learner.act(.error, times: 5, waitMs: 4_000)
+        #expect(learner.alerts == 1)
+    }
+
+    @Test("A slow app does not end a struggle, but leaving does")
+    func held() {
+        var learner = Script()
+        learner.act(.error, times: 4, content: "same")
+        learner.act(.click, waitMs: 9_000)
+        #expect(learner.state == .struggling)
+        learner.act(.leave)
+        learner.wait(90)
+        #expect(learner.state == .away)
+    }
+
+    @Test("Fuzz: a history is small, survives storage, and does not depend on the order of its events")
+    func historyFuzz() async throws {
+        try await Fuzz.check("histories", 100) { random in
+            let events = (0..<Int.random(in: 0..<120, using: &random)).map { _ in
+                let at = Date(milliseconds: 1_000 * .random(in: 1...200, using: &random))
+                var event = LearnerEvent(
+                    random.pick(LearnerEvent.Kind.allCases), id: "e", at: at, classID: "c", learner: "l", lesson: "l")
+                (event.answer, event.waitMs) = (random.pick([nil, "a", "b"]), random.chance(oneIn: 50) ? 5_000 : nil)
+                event.durationMs = random.pick([nil, 0, 1, 5_000, LearnerEvent.durationMsMax])
+                return event
+            }
+            var (one, other) = (Detector(), LearnerHistory())
+            for event in events { one.history.add(event, cohort: AnswerTimes(median: 1, deviation: 0)) }
+            for event in events.shuffled(using: &random) {
+                other.add(event, cohort: AnswerTimes(median: 1, deviation: 0))
+            }
+            try Fuzz.demand(one.history == LearnerHistory(bytes: other.bytes) && other.bytes.count < 1_000, "\(events)")
+            let assessment = one.assess(at: 300_000, workingSince: 0)
+            try Fuzz.demand((0...1).contains(assessment.score) && assessment.signals.count <= 3, "\(assessment)")
+        }
+    }
+}
