@@ -242,7 +242,8 @@ let package = Package(
         engine.tests(
             "FleetClientTests",
             ["FleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
-        engine.tests("FleetTestingTests", ["FleetTesting", "FleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
+        engine.tests(
+            "FleetTestingTests", ["FleetTesting", "FleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
         engine.tests(
             "FleetSimulationTests",

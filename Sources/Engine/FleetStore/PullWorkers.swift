@@ -10,7 +10,9 @@ package struct PullProfile: Sendable, Encodable {
         /// `HH:MM`. If `to` is not later than `from`, it is on the next day.
         package var from, to: String
 
-        package init(lesson: String, from: String, to: String) { (self.lesson, self.from, self.to) = (lesson, from, to) }
+        package init(lesson: String, from: String, to: String) {
+            (self.lesson, self.from, self.to) = (lesson, from, to)
+        }
     }
 
     /// Unique among live pull workers.

@@ -19,7 +19,9 @@ package struct MemorySettings: SettingGroup {
 
     package init() {}
 
-    package static let sections = ["memory": "Memories of users (docs/memory.md). Use the same values in all processes."]
+    package static let sections = [
+        "memory": "Memories of users (docs/memory.md). Use the same values in all processes."
+    ]
 
     package static let settings: [Setting<MemorySettings>] = [
         .text("memory.language", \.language, "The language for stemming, if a memory names none."),

@@ -1,11 +1,11 @@
 import ArgumentParser
 import FleetConfiguration
-import GatewayFeature
 import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetObservability
 import Foundation
+import GatewayFeature
 import ServiceLifecycle
 
 extension GatewayError: ExitStatusError {

@@ -5,10 +5,10 @@ import FileSubsystem
 import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
-import GatewayFeature
 import FleetHTTP
 import FleetModel
 import Foundation
+import GatewayFeature
 import Logging
 import MemoryFeature
 import NetworkSubsystem

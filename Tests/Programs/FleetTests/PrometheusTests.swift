@@ -1,8 +1,8 @@
-import GatewayFeature
 import FleetModel
 import FleetStack
 import FleetTestKit
 import Foundation
+import GatewayFeature
 import TestSupport
 import Testing
 

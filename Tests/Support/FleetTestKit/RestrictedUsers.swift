@@ -56,7 +56,8 @@ package struct RestrictedUsers: Sendable {
     }
 
     /// Changes the permissions of a role's user.
-    package func permit(_ role: Role, configure: String? = nil, write: String? = nil, read: String? = nil) async throws {
+    package func permit(_ role: Role, configure: String? = nil, write: String? = nil, read: String? = nil) async throws
+    {
         let body = try JSONEncoder().encode([
             "configure": configure ?? role.configure, "write": write ?? role.write, "read": read ?? role.read,
         ])

@@ -32,7 +32,8 @@ package enum Browser {
         package var downloadPath: String?
         package var eventsEnabled: Bool
 
-        package init(_ behavior: Behavior, browserContextId: String?, downloadPath: String? = nil, eventsEnabled: Bool) {
+        package init(_ behavior: Behavior, browserContextId: String?, downloadPath: String? = nil, eventsEnabled: Bool)
+        {
             self.behavior = behavior
             self.browserContextId = browserContextId
             self.downloadPath = downloadPath
