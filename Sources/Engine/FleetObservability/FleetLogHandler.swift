@@ -1,6 +1,6 @@
 import FleetModel
 import Glibc
-package import Logging
+import Logging
 import Synchronization
 
 /// Writes log lines as text for people, or as one JSON object per line for programs.

@@ -1,4 +1,4 @@
-package import CoreMetrics
+import CoreMetrics
 import Synchronization
 
 /// The metrics backend of a process: a `MetricsFactory` for swift-metrics that writes all metrics in Prometheus' format.

@@ -1,4 +1,4 @@
-package import Tracing
+import Tracing
 
 extension Instrument {
     /// The context of the caller, to use as the parent of new spans.

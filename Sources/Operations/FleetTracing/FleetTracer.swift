@@ -1,6 +1,6 @@
 import FleetObservability
 import Synchronization
-package import Tracing
+import Tracing
 
 /// Creates spans and adds them to a queue when they end.
 ///

@@ -13,8 +13,8 @@ struct ErrorCodeTests {
         arguments: [
             ("api", ["Subsystems/APISubsystem"], 15), ("browser", ["Subsystems/BrowserSubsystem"], 20),
             ("file", ["Subsystems/FileSubsystem", "Drivers/RootedFiles"], 15),
-            ("memory", ["Subsystems/MemorySubsystem"], 3), ("network", ["Subsystems/NetworkSubsystem"], 15),
-            ("process", ["Subsystems/ProcessSubsystem"], 8), ("usability", ["Subsystems/UsabilitySubsystem"], 1),
+            ("memory", ["Features/Memory"], 3), ("network", ["Subsystems/NetworkSubsystem"], 15),
+            ("process", ["Subsystems/ProcessSubsystem"], 8), ("usability", ["Features/Usability"], 1),
         ])
     func documented(_ subsystem: String, _ targets: [String], countMin: Int) throws {
         var codes: Set<String> = []
