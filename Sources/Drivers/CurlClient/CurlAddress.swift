@@ -1,4 +1,4 @@
-import AddressPolicy
+package import AddressPolicy
 internal import Glibc
 
 /// A resolved address. The guard of ``CurlMulti`` checks it just before a socket is opened.

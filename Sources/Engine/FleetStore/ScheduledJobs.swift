@@ -4,7 +4,7 @@ import PostgresClient
 /// A scheduled job that is due.
 package struct DueDelivery: Sendable {
     package fileprivate(set) var job: Job
-    package package(set) var dueAt: PostgresTimestamp
+    package var dueAt: PostgresTimestamp
     package let reason: String
     /// The job came by SQL, and its payload was not checked and normalised yet.
     package fileprivate(set) var needsNormalising: Bool
