@@ -203,8 +203,15 @@ let package = Package(
         engine.library("FleetDispatcher", process + ["FleetObservability", coreMetrics, tracing]),
         web.library(
             "FleetHTTP",
+            hummingbird + [
+                "FleetObservability", log, lifecycle, .product(name: "HummingbirdCore", package: "hummingbird"),
+                .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
+            ]),
+        web.library(
+            "FleetWeb",
             process + hummingbird + webSockets + [
-                "FleetDispatcher", "FleetObservability", "FleetWorker", "CurlClient", "NetworkClient", "RootedFiles",
+                "FleetHTTP", "FleetDispatcher", "FleetObservability", "FleetWorker", "CurlClient", "NetworkClient",
+                "RootedFiles",
                 "AddressPolicy", coreMetrics, deque, tracing, .product(name: "HummingbirdCore", package: "hummingbird"),
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ],
@@ -331,7 +338,7 @@ let package = Package(
             "FleetDashboard",
             [
                 "FleetModel", "FleetBroker", "FleetStore", "FleetDoctor", "AMQPClient", "PostgresClient", log,
-                "FleetHTTP", "UsabilityFeature", lifecycle,
+                "FleetWeb", "UsabilityFeature", lifecycle,
                 .product(name: "UnixSignals", package: "swift-service-lifecycle"),
             ], texts: ["Web/Assets"], isTestable: true),
 
@@ -368,7 +375,7 @@ let package = Package(
             "FleetChaos",
             [
                 "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", "CurlClient", "FleetStack",
-                "FleetHTTP", log,
+                "FleetWeb", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
@@ -380,7 +387,7 @@ let package = Package(
         programs.library(
             "FleetCommands",
             process + [
-                "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetHTTP",
+                "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetWeb",
                 "FleetObservability", "FleetTracing", "FleetDoctor", "FleetDashboard", "FleetProfiler", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
@@ -395,7 +402,7 @@ let package = Package(
             process + [
                 "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
                 "LoadGenerators", "APISubsystem", "BrowserSubsystem", "BrowserPool", "NetworkSubsystem",
-                "NetworkClient", "FleetHTTP", "GatewayFeature", "UsabilityFeature", "FleetClient",
+                "NetworkClient", "FleetWeb", "GatewayFeature", "UsabilityFeature", "FleetClient",
                 "ProcessSubsystem", "CurlClient", "CFloors", "AddressPolicy", "RootedFiles", "DevTools", arguments,
             ], linkerSettings: deployed),
         // A service as a user would write it: it has only the public API.
@@ -406,7 +413,7 @@ let package = Package(
         programs.tests(
             "FleetTests",
             process + [
-                "FleetTestKit", "FleetCommands", "FleetWorker", "FleetDispatcher", "FleetHTTP", "FleetStack",
+                "FleetTestKit", "FleetCommands", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetStack",
                 "APISubsystem", "GatewayFeature", "FleetClient",
                 "AddressPolicy", "BrowserPool", "DevTools", "FleetChaos", "UsabilityFeature",
                 "CurlClient", "FleetProfiler", "RawAMQP", "TestSupport", "process-tricks",

@@ -1,9 +1,9 @@
 import AMQPClient
 import FleetBroker
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import FoundationEssentials
 import Logging
 import PostgresClient

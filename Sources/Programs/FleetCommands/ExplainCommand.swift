@@ -3,9 +3,9 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetDashboard
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 import Foundation
 
 extension JobCommand {

@@ -1,9 +1,9 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetObservability
+import FleetWeb
 import Foundation
 import GatewayFeature
 import ServiceLifecycle

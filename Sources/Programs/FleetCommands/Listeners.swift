@@ -1,9 +1,9 @@
 import FleetConfiguration
 import FleetDashboard
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetStore
+import FleetWeb
 import FleetWorker
 import Foundation
 

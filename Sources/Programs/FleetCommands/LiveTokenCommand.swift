@@ -1,7 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import FoundationEssentials
 
 extension TokenCommand {

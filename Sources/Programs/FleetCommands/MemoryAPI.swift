@@ -1,9 +1,9 @@
 import APISubsystem
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetStore
+import FleetWeb
 import Foundation
 import Logging
 import MemoryFeature

@@ -1,7 +1,7 @@
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 import Logging
 import ServiceLifecycle
 import Synchronization

@@ -1,7 +1,7 @@
 import ArgumentParser
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 /// `gaia service list`
 struct ServiceCommand: AsyncParsableCommand {

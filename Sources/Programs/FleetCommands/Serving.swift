@@ -2,10 +2,10 @@ import ArgumentParser
 import CLinux
 import FleetConfiguration
 import FleetDispatcher
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetObservability
+import FleetWeb
 import FleetWorker
 import Foundation
 import Logging

@@ -5,8 +5,8 @@ import FileSubsystem
 import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import Foundation
 import GatewayFeature
 import Logging

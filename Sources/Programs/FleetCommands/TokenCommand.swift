@@ -1,8 +1,8 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 extension DashboardUser.Role: ExpressibleByArgument {}
 

@@ -2,11 +2,11 @@ import ArgumentParser
 import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetObservability
 import FleetStore
+import FleetWeb
 import FleetWorker
 import ServiceLifecycle
 

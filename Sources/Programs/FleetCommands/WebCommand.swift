@@ -2,9 +2,9 @@ import ArgumentParser
 import CLinux
 import FleetConfiguration
 import FleetDashboard
-import FleetHTTP
 import FleetMonitoring
 import FleetObservability
+import FleetWeb
 import Foundation
 import ServiceLifecycle
 

@@ -5,8 +5,8 @@ import FleetBroker
 import FleetChaos
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import Foundation
 import Synchronization
 

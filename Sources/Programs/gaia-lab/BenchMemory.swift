@@ -2,10 +2,10 @@ import ArgumentParser
 import CurlClient
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import Foundation
 import PostgresClient
 

@@ -4,9 +4,9 @@ import BrowserPool
 import DevTools
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 extension BenchCommand {
     /// `./gaia bench page`

@@ -3,9 +3,9 @@ import CurlClient
 import FleetChaos
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 import Foundation
 import Synchronization
 

@@ -1,10 +1,10 @@
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import Foundation
 import PostgresClient
 import UsabilityFeature

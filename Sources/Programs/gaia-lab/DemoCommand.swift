@@ -3,10 +3,10 @@ import ArgumentParser
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import Foundation
 import LoadGenerators
 import Synchronization

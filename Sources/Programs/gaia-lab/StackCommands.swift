@@ -3,11 +3,11 @@ import FleetBroker
 import FleetCommands
 import FleetConfiguration
 import FleetDispatcher
-import FleetHTTP
 import FleetModel
 import FleetObservability
 import FleetStack
 import FleetStore
+import FleetWeb
 import FleetWorker
 import Foundation
 import ServiceLifecycle

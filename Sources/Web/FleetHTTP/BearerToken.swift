@@ -2,7 +2,7 @@ import HTTPTypes
 
 /// The secret that clients must send.
 package struct BearerToken: Sendable, CustomStringConvertible {
-    private let bytes: [UInt8]
+    package let bytes: [UInt8]
 
     /// Shorter tokens could be guessed.
     package static let bytesMin = 16
@@ -24,17 +24,14 @@ package struct BearerToken: Sendable, CustomStringConvertible {
         }
     }
 
-    private init(bytes: [UInt8]) { self.bytes = bytes }
-
-    /// What gateways send. It is in HAProxy's files, so it works only for `/gateway/…` and does not reveal this token.
-    var forGateways: BearerToken { BearerToken(bytes: Array(signer.mac("gateway").utf8)) }
+    package init(bytes: [UInt8]) { self.bytes = bytes }
 
     /// The result of checking the header `Authorization` (RFC 6750, section 2.1).
-    enum Verdict {
+    package enum Verdict {
         case valid, missing, malformed, wrong
     }
 
-    func verdict(on headers: HTTPFields) -> Verdict {
+    package func verdict(on headers: HTTPFields) -> Verdict {
         guard let secret = Self.presented(in: headers) else {
             return headers.contains(.authorization) ? .malformed : .missing
         }
@@ -42,7 +39,7 @@ package struct BearerToken: Sendable, CustomStringConvertible {
     }
 
     /// The secret that a client has sent; nil if the header is missing or malformed.
-    static func presented(in headers: HTTPFields) -> String? {
+    package static func presented(in headers: HTTPFields) -> String? {
         let fields = headers[values: .authorization]
         let parts = fields.first?.split(separator: " ", maxSplits: 1) ?? []
         return fields.count == 1 && parts.count == 2 && parts[0].lowercased() == "bearer" ? String(parts[1]) : nil
@@ -54,12 +51,6 @@ package struct BearerToken: Sendable, CustomStringConvertible {
         for index in presented.indices { difference |= UInt(presented[index] ^ bytes[index % bytes.count]) }
         return difference == 0
     }
-
-    /// Signs with this token as the key.
-    package var signer: TokenSigner { TokenSigner(key: bytes) }
-
-    /// The same hash as that of an access token.
-    package var hash: String { get throws { try AccessSecret.hash(String(decoding: bytes, as: UTF8.self)) } }
 
     package var description: String { "(not shown)" }
 }

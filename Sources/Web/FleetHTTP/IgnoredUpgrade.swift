@@ -35,7 +35,7 @@ final class IgnoredUpgrade: ChannelDuplexHandler, RemovableChannelHandler {
 
 extension Channel {
     /// Drops all bytes that arrive from now on. The end of the input is still noticed.
-    func discardInput() {
+    package func discardInput() {
         // It fails only if the channel is closed.
         _ = pipeline.addHandler(DiscardedInput(), position: .first)
     }

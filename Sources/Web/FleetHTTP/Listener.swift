@@ -7,7 +7,7 @@ import ServiceLifecycle
 import Synchronization
 
 /// An HTTP server on one address, with limits.
-struct Listener {
+package struct Listener: Sendable {
     let address: HTTPAddress
     /// The maximum number of open connections. More clients have to wait.
     let connectionsMax: Int
@@ -16,8 +16,25 @@ struct Listener {
     /// The name of the service, for the log.
     let name: String
     let logger: Logger
-    /// Gets the WebSockets; nil if there are none.
-    var hub: LiveHub?
+    /// Can take connections away from HTTP, for another protocol.
+    let upgrade: Upgrade?
+
+    package typealias Upgrade = @Sendable (HTTP1Channel) -> any ServerChildChannel
+
+    /// The maximum number of connections that wait to be accepted.
+    static let backlog = 1_024
+    /// The maximum number of headers in a request.
+    static let headersMax = 100
+    /// The maximum size of the headers.
+    package static let headerBytesMax = 16 << 10
+
+    package init(
+        address: HTTPAddress, connectionsMax: Int, idleTimeout: Duration, name: String, logger: Logger,
+        upgrade: Upgrade? = nil
+    ) {
+        (self.address, self.connectionsMax, self.idleTimeout) = (address, connectionsMax, idleTimeout)
+        (self.name, self.logger, self.upgrade) = (name, logger, upgrade)
+    }
 
     /// Runs until a graceful shutdown.
     ///
@@ -25,30 +42,28 @@ struct Listener {
     ///   - onReady: called with the address as soon as the server listens.
     ///   - onShutdown: called when a graceful shutdown begins.
     /// - Throws: ``HTTPListenError`` if it could not listen on the address.
-    func serve<Responder: HTTPResponder>(
+    package func serve<Responder: HTTPResponder>(
         _ responder: Responder, onReady: @escaping @Sendable (HTTPAddress) -> Void,
         onShutdown: @escaping @Sendable () -> Void = {}
     ) async throws where Responder.Context: InitializableFromSource<ApplicationRequestContextSource> {
         // Hummingbird logs a line at the start and for each broken connection. Hide them.
         var quiet = logger
         quiet.logLevel = max(logger.logLevel, .error)
-        let limits = HTTPConfiguration.self
         let isListening = Flag()
         let http = HTTP1Channel.Configuration(
             additionalChannelHandlers: [IgnoredUpgrade()],
             idleTimeout: .seconds(idleTimeout.components.seconds),
             httpDecoderConfiguration: .init(
-                maxHeaderFieldSize: limits.headerBytesMax, maxHeaderListSize: limits.headerBytesMax,
-                maxHeaderFieldCount: limits.headersMax))
+                maxHeaderFieldSize: Self.headerBytesMax, maxHeaderListSize: Self.headerBytesMax,
+                maxHeaderFieldCount: Self.headersMax))
         let application = Application(
             responder: responder,
             server: HTTPServerBuilder { responder in
                 let channel = HTTP1Channel(responder: responder, configuration: http)
-                guard let hub else { return channel }
-                return WebSocketChannel(http: channel, hub: hub)
+                return upgrade?(channel) ?? channel
             },
             configuration: ApplicationConfiguration(
-                address: .hostname(address.host, port: address.port), backlog: limits.backlog,
+                address: .hostname(address.host, port: address.port), backlog: Self.backlog,
                 availableConnectionsDelegate: .maximum(connectionsMax, logger: quiet)),
             onServerRunning: { channel in
                 // The configured port can be 0. The channel knows the real one.

@@ -4,8 +4,8 @@ import FileSubsystem
 import FleetCommands
 import FleetConfiguration
 import FleetDispatcher
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import FleetWorker
 import Foundation
 import NetworkSubsystem

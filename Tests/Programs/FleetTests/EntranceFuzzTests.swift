@@ -1,9 +1,9 @@
 import AMQPClient
 import FleetBroker
-import FleetHTTP
 import FleetModel
 import FleetStore
 import FleetTestKit
+import FleetWeb
 import Foundation
 import PostgresClient
 import RawAMQP

@@ -1,7 +1,7 @@
 import AMQPClient
-import FleetHTTP
 import FleetModel
 import FleetTestKit
+import FleetWeb
 import PostgresClient
 import TestSupport
 import Testing

@@ -1,8 +1,8 @@
 import CurlClient
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetTestKit
+import FleetWeb
 import Glibc
 import PostgresClient
 import ServiceLifecycle

@@ -1,10 +1,10 @@
 import AddressPolicy
 import BrowserPool
 import DevTools
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetTestKit
+import FleetWeb
 import Foundation
 import TestSupport
 import Testing

@@ -1,8 +1,8 @@
-import FleetHTTP
 import FleetModel
 import FleetStack
 import FleetStore
 import FleetTestKit
+import FleetWeb
 import PostgresClient
 import TestSupport
 import Testing

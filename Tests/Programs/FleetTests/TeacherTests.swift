@@ -1,7 +1,7 @@
-import FleetHTTP
 import FleetModel
 import FleetStore
 import FleetTestKit
+import FleetWeb
 import Foundation
 import PostgresClient
 import TestSupport

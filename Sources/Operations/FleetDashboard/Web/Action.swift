@@ -1,5 +1,5 @@
-import FleetHTTP
 import FleetStore
+import FleetWeb
 import PostgresClient
 
 /// What an operator can do. The raw values appear in the record of actions.

@@ -1,7 +1,7 @@
 import FleetDoctor
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 import Logging
 import PostgresClient
 import ServiceLifecycle

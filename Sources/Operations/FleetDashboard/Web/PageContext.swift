@@ -1,6 +1,6 @@
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 /// One request of a signed-in user. Each file in `Pages` adds pages and their actions.
 struct PageContext: Sendable {

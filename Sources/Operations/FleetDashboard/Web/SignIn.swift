@@ -1,6 +1,6 @@
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 import PostgresClient
 import Synchronization
 

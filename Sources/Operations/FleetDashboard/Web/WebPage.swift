@@ -1,5 +1,5 @@
-import FleetHTTP
 import FleetStore
+import FleetWeb
 
 /// The content of a page, without the frame around it.
 struct WebPage {

@@ -1,10 +1,10 @@
 import ArgumentParser
 import CurlClient
 import FleetConfiguration
-import FleetHTTP
 import FleetModel
 import FleetMonitoring
 import FleetStore
+import FleetWeb
 import Foundation
 import Logging
 import ServiceLifecycle

@@ -1,6 +1,6 @@
 import CurlClient
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import MemoryFeature
 
 /// The tools for memories, as the model sees them. Sessions with the same access token share their memories.

@@ -1,6 +1,6 @@
 import CurlClient
-import FleetHTTP
 import FleetModel
+import FleetWeb
 import NetworkClient
 
 /// The tools for tasks, as the model sees them.

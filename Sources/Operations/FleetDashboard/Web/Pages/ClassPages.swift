@@ -1,5 +1,5 @@
-import FleetHTTP
 import FleetStore
+import FleetWeb
 import PostgresClient
 import UsabilityFeature
 

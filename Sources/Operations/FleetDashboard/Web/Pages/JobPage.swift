@@ -1,6 +1,6 @@
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 extension PageContext {
     private func identity() throws -> JobIdentity {

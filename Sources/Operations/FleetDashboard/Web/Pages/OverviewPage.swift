@@ -1,7 +1,7 @@
 import FleetDoctor
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 /// The overview uses only the watch, so it also works while the broker or the database is away.
 extension PageContext {

@@ -1,6 +1,6 @@
-import FleetHTTP
 import FleetModel
 import FleetStore
+import FleetWeb
 
 extension PageContext {
     /// The most jobs, subsystems or notices that are listed for one worker.

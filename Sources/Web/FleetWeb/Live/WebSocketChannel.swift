@@ -60,8 +60,8 @@ struct WebSocketChannel: ServerChildChannel {
             upgradeConfiguration: .init(upgraders: [upgrader]) { channel in Self.refuse(channel).map { false } })
         // There is only one request. If it is invalid, the timer closes the connection.
         (configuration.enablePipelining, configuration.enableErrorHandling) = (false, false)
-        configuration.decoderConfiguration.maxHeaderFieldSize = HTTPConfiguration.headerBytesMax
-        configuration.decoderConfiguration.maxHeaderListSize = HTTPConfiguration.headerBytesMax
+        configuration.decoderConfiguration.maxHeaderFieldSize = Listener.headerBytesMax
+        configuration.decoderConfiguration.maxHeaderListSize = Listener.headerBytesMax
         let timer = channel.eventLoop.scheduleTask(in: Self.handshakeTimeout) { channel.close(promise: nil) }
         try channel.pipeline.syncOperations.configureUpgradableHTTPServerPipeline(configuration: configuration)
             .whenComplete { result in

@@ -123,3 +123,14 @@ package struct TokenSigner: Sendable {
             .flatMap { try? JSONValue(Array($0)) }
     }
 }
+
+extension BearerToken {
+    /// What gateways send. It is in HAProxy's files, so it works only for `/gateway/…` and does not reveal this token.
+    var forGateways: BearerToken { BearerToken(bytes: Array(signer.mac("gateway").utf8)) }
+
+    /// Signs with this token as the key.
+    package var signer: TokenSigner { TokenSigner(key: bytes) }
+
+    /// The same hash as that of an access token.
+    package var hash: String { get throws { try AccessSecret.hash(String(decoding: bytes, as: UTF8.self)) } }
+}

@@ -170,7 +170,8 @@ package final class HTTPService: Service {
         }
         try await Listener(
             address: configuration.address, connectionsMax: configuration.connectionsMax,
-            idleTimeout: configuration.idleTimeout, name: "http", logger: logger, hub: live
+            idleTimeout: configuration.idleTimeout, name: "http", logger: logger,
+            upgrade: { [live] in WebSocketChannel(http: $0, hub: live) }
         ).serve(responder, onReady: onReady) {
             self.waits.endAll()
             self.claims.close()

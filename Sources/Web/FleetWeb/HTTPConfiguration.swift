@@ -39,12 +39,6 @@ package struct HTTPConfiguration: Sendable {
     package static let jobsMax = 1_000
     /// The memory for the bodies of all current requests, as a multiple of the largest body.
     package static let bodyBudgetFactor = 16
-    /// The maximum number of connections that wait to be accepted.
-    static let backlog = 1_024
-    /// The maximum number of headers in a request.
-    static let headersMax = 100
-    /// The maximum size of the headers.
-    static let headerBytesMax = 16 << 10
     /// If the response is sent before the whole body has arrived, the rest is read and discarded for this long. Otherwise the
     /// client might not get the response.
     static let lingeringTime: Duration = .seconds(5)
@@ -112,60 +106,4 @@ package struct HTTPSettings: SettingGroup {
             "http.body_bytes", \.bodyBytesMax, 1_024...268_435_456,
             "The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected."),
     ]
-}
-
-/// A host and a port to listen on.
-package struct HTTPAddress: Sendable, Equatable, CustomStringConvertible {
-    package let host: String
-    /// 0 means any free port.
-    package let port: Int
-
-    package init(host: String, port: Int) {
-        self.host = host
-        self.port = port
-    }
-
-    /// Reads `127.0.0.1:8080`, `localhost:8080` or `[::1]:8080`.
-    package init(parsing text: String) throws(InvalidHTTPAddress) {
-        guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[text.index(after: colon)...]) else {
-            throw InvalidHTTPAddress(text: text)
-        }
-        var host = text[..<colon]
-        if host.hasPrefix("["), host.hasSuffix("]") {
-            host = host.dropFirst().dropLast()
-        } else if host.contains(":") {
-            throw InvalidHTTPAddress(text: text)
-        }
-        guard !host.isEmpty, host.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {
-            throw InvalidHTTPAddress(text: text)
-        }
-        self.init(host: String(host), port: Int(port))
-    }
-
-    /// Whether only this machine can connect to it.
-    package var isLoopback: Bool { host == "localhost" || host == "::1" || host.hasPrefix("127.") }
-
-    package var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
-}
-
-/// A text is not an address to listen on.
-package struct InvalidHTTPAddress: Error, Sendable, Equatable, CustomStringConvertible {
-    package let text: String
-    package var description: String {
-        "'\(text)' is not an address to listen on; write host and port, such as 127.0.0.1:8080 or [::1]:8080"
-    }
-}
-
-/// The server could not listen on its address.
-package struct HTTPListenError: Error, Sendable, CustomStringConvertible {
-    package let address: HTTPAddress
-    /// Whether another process uses the port. Otherwise the address itself is wrong.
-    package let isTaken: Bool
-    let reason: String
-
-    package var description: String {
-        isTaken
-            ? "\(address) is already used by another process; choose another port, or stop that process"
-            : "cannot listen on \(address): \(reason)"
-    }
 }
