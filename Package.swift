@@ -77,6 +77,7 @@ struct Group {
     }
 }
 
+let api = Group(name: "API")
 let drivers = Group(name: "Drivers")
 let engine = Group(name: "Engine")
 let web = Group(name: "Web")
@@ -144,6 +145,15 @@ let package = Package(
     ],
     targets: [
         .plugin(name: "EmbedText", capability: .buildTool(), exclude: ["embed"]),
+
+        // MARK: API: what users import.
+
+        api.library(
+            "GAIAFleetSubsystems",
+            [
+                "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem", "BrowserSubsystem", "FileSubsystem",
+                "NetworkSubsystem", "ProcessSubsystem", "BrowserPool", "NetworkClient", "RootedFiles",
+            ]),
 
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
@@ -222,7 +232,7 @@ let package = Package(
                 + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") }, texts: ["haproxy.cfg"]),
         engine.library(
             "FleetConfiguration",
-            process + ["FleetObservability", "FleetWorker", .product(name: "Yams", package: "Yams")]),
+            process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
         engine.library(
             "FleetMonitoring",
             ["FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker", log, lifecycle]),
@@ -392,7 +402,7 @@ let package = Package(
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", "MemoryFeature", tracing,
-                "FleetClient", "FleetMonitoring",
+                "FleetClient", "FleetMonitoring", "GAIAFleetSubsystems",
             ]),
         // What is deployed.
         programs.executable("gaia", ["FleetCommands", "FleetModel", arguments], linkerSettings: deployed),

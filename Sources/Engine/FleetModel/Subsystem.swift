@@ -18,6 +18,10 @@ package protocol Subsystem: Sendable {
     /// The resources in use, such as "3 browsers", in up to 200 characters. `gaia status` shows it.
     var resourceSummary: String? { get }
 
+    /// Background work, such as refreshing a cache. The worker starts it before the first job, and cancels it after the last one.
+    /// It can return earlier. The default does nothing.
+    func run() async
+
     /// Releases all resources. The worker calls it once, after the last job has ended.
     func close() async
 }
@@ -33,4 +37,28 @@ extension Subsystem {
     package var slotLimit: Int? { nil }
     package var notices: [String] { [] }
     package var resourceSummary: String? { nil }
+    package func run() async {}
+}
+
+extension [any Subsystem] {
+    /// Runs `body` while the subsystems do their background work. Then it stops and closes one after the other, so that a
+    /// subsystem can use the later ones until it is closed.
+    package func running(_ body: () async throws -> Void) async throws {
+        guard let last else { return try await body() }
+        try await [last].closing {
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                group.addTask { await last.run() }
+                defer { group.cancelAll() }
+                try await Array(dropLast()).running(body)
+            }
+        }
+    }
+
+    /// Runs `body`, and then closes the subsystems in their order, also if it throws.
+    package func closing<Value>(_ body: () async throws -> Value) async throws -> Value {
+        let result: Result<Value, any Error>
+        do { result = .success(try await body()) } catch { result = .failure(error) }
+        for subsystem in self { await subsystem.close() }
+        return try result.get()
+    }
 }

@@ -29,6 +29,8 @@ package final class Worker: Service {
     /// By type name, or by subsystem for one that takes all its types.
     let definitions: [String: JobDefinition]
     let subsystems: [String]
+    /// The subsystems that this worker runs and closes.
+    private let owned: [any Subsystem]
     let logger: Logger
     let pool: PostgresPool
     package let store: FleetStore
@@ -73,14 +75,19 @@ package final class Worker: Service {
     private static let closeLimit: Duration = .seconds(2)
 
     /// - Parameters:
+    ///   - owned: more handlers, with resources. The worker closes them in this order when it ends.
     ///   - metrics: counts the worker's jobs; nil for the factory of the process.
     ///   - tracer: traces the worker's jobs; nil for the tracer of the process.
     ///   - onReady: called once, when the first deliveries can arrive.
     package init(
-        _ configuration: WorkerConfiguration, definitions: [JobDefinition], logger: Logger,
+        _ configuration: WorkerConfiguration, definitions: [JobDefinition] = [], subsystems owned: [any Subsystem] = [],
+        logger: Logger,
         metrics: (any MetricsFactory)? = nil, tracer: (any Tracer)? = nil,
         onReady: @escaping @Sendable () -> Void = {}
     ) {
+        let configuration = configuration.including(owned)
+        let definitions = owned.flatMap(\.definitions) + definitions
+        self.owned = owned
         let metrics = metrics ?? MetricsSystem.factory
         jobMetrics = JobMetrics(metrics, types: definitions.map(\.type))
         tracing = WorkerTracing(tracer ?? InstrumentationSystem.tracer)
@@ -154,6 +161,10 @@ package final class Worker: Service {
     // MARK: Starting and stopping
 
     package func run() async throws {
+        try await owned.running { try await work() }
+    }
+
+    private func work() async throws {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await self.pool.run() }
             do {

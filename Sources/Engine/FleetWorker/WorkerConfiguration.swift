@@ -52,6 +52,23 @@ package struct WorkerConfiguration: Sendable {
         set { shared[keyPath: path] = newValue }
     }
 
+    /// This configuration with the limits and reports of the subsystems, under the names of their job types' queues.
+    func including(_ subsystems: [any Subsystem]) -> WorkerConfiguration {
+        let named = subsystems.flatMap { owner in Set(owner.definitions.map(\.type.subsystem)).map { ($0, owner) } }
+        var configuration = self
+        for (name, subsystem) in named {
+            if let limit = subsystem.slotLimit {
+                configuration.slotLimits[name] = max(1, min(limit, configuration.slotLimits[name] ?? limit))
+            }
+        }
+        configuration.notices = { [notices] in notices().merging(named.map { ($0, $1.notices) }, uniquingKeysWith: +) }
+        configuration.holdings = { [holdings] in
+            let summaries = named.compactMap { name, subsystem in subsystem.resourceSummary.map { (name, $0) } }
+            return holdings().merging(summaries) { "\($0), \($1)" }
+        }
+        return configuration
+    }
+
     package func slotCount(of subsystem: String) -> Int {
         guard let limit = slotLimits[subsystem] else { return settings.slots[subsystem] ?? settings.slotsDefault }
         return min(settings.slots[subsystem] ?? limit, limit)

@@ -43,6 +43,9 @@ package struct MemorySubsystem: Subsystem {
 
     package var notices: [String] { store.embedder?.notices ?? [] }
 
+    /// The store only throws when it is cancelled.
+    package func run() async { try? await store.run() }
+
     package func close() async { await store.close() }
 
     /// Embeds the memories that the leader has given to this job.

@@ -69,12 +69,13 @@ struct WorkerCommand: AsyncParsableCommand {
             let loaded = try settings.load()
             let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
             MetricsSystem.bootstrap(registry)
-            try await BuiltInSubsystems.withHandlers(loaded, registry) { handlers in
-                let configuration = try handlers.configuration(loaded, name: name)
+            try await BuiltInSubsystems.withHandlers(loaded, registry) { definitions, subsystems in
+                let configuration = try WorkerConfiguration(loaded, name: name)
                 let exporter = try loaded.tracing("worker", configuration.name, registry)
                 let registration = try SelfRegistration("worker", configuration.name, loaded)
                 let worker = Worker(
-                    configuration, definitions: handlers.definitions, logger: loaded.logger, metrics: registry,
+                    configuration, definitions: definitions, subsystems: subsystems, logger: loaded.logger,
+                    metrics: registry,
                     onReady: {
                         registration.ready()
                         monitor.stage = .serving

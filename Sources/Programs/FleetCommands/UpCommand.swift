@@ -58,11 +58,11 @@ extension FleetConfiguration {
             ready.partIsReady(adding: [url] + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
         }
         let gateway = try await embeddedGateway(server.token, monitor, ready)
-        try await BuiltInSubsystems.withHandlers(self, registry) { handlers in
-            let working = try handlers.configuration(self)
+        try await BuiltInSubsystems.withHandlers(self, registry) { definitions, subsystems in
+            let working = try WorkerConfiguration(self)
             let workerEntry = try SelfRegistration("worker", working.name, self)
             let worker = Worker(
-                working, definitions: handlers.definitions, logger: logger, metrics: registry
+                working, definitions: definitions, subsystems: subsystems, logger: logger, metrics: registry
             ) {
                 ready.partIsReady()
                 workerEntry.ready()

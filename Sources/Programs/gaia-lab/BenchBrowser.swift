@@ -7,6 +7,7 @@ import FleetModel
 import FleetStack
 import FleetStore
 import Foundation
+import GAIAFleetSubsystems
 import LoadGenerators
 
 extension BenchCommand {

@@ -1,0 +1,120 @@
+import APISubsystem
+import BrowserPool
+import BrowserSubsystem
+import FileSubsystem
+import FleetConfiguration
+import FleetModel
+import FleetWorker
+import NetworkClient
+import NetworkSubsystem
+import ProcessSubsystem
+import RootedFiles
+
+extension SubsystemFactory {
+    /// The subsystems of `Sources/Subsystems`.
+    package static var builtIn: [SubsystemFactory] {
+        [
+            SubsystemFactory(name: "api") { context in
+                let settings = try context.settings.settings(APISettings.self)
+                return APISubsystem(
+                    settings, results: try context.results(bytesMax: settings.fileBytesMax), metrics: context.metrics)
+            },
+            SubsystemFactory(
+                name: "browser", obstacle: { try $0.browserObstacle() },
+                describe: { BrowserSubsystem(describing: try $0.settings.settings(BrowserSettings.self)) }
+            ) { context in
+                let settings = try context.settings.settings(BrowserSettings.self)
+                let results = try context.results(bytesMax: settings.fileBytesMax)
+                let files = try context.files()
+                do throws(BrowserPoolError) {
+                    return try BrowserSubsystem(
+                        settings, roots: files.roots, results: results, threads: files.threads,
+                        metrics: context.metrics)
+                } catch {
+                    throw ConfigurationError("\(error)")
+                }
+            },
+            SubsystemFactory(
+                name: "file",
+                obstacle: { try $0.settings(FileSettings.self).roots.isEmpty ? "file.roots is not set" : nil }
+            ) { FileJobs(definitions: try $0.files().definitions) },
+            SubsystemFactory(name: "network") { context in
+                let settings = try context.settings.settings(NetworkSettings.self)
+                let files = try context.files()
+                do {
+                    return try NetworkSubsystem(
+                        settings, roots: files.roots, threads: files.threads, metrics: context.metrics)
+                } catch let error as NetworkError {
+                    throw ConfigurationError("network.ca_file", "\(error)")
+                }
+            },
+            SubsystemFactory(
+                name: "process",
+                obstacle: {
+                    try $0.settings(ProcessSettings.self).executables.isEmpty ? "process.executables is not set" : nil
+                }
+            ) { context in
+                var settings = try context.settings.settings(ProcessSettings.self)
+                // After a lost lease, handlers have a fifth of the lease to end. Killing the program needs some of that time.
+                let lease = try context.settings.settings(WorkerSettings.self).lease
+                settings.cancellationGrace = min(settings.cancellationGrace, lease / 10)
+                if case .named = settings.user {
+                    settings.isUserShared =
+                        try settings.user == context.settings.settings(BrowserSettings.self).pool.user
+                }
+                let files = try context.files()
+                do throws(ProcessSettingsError) {
+                    return try ProcessSubsystem(
+                        settings, roots: files.roots, threads: files.threads, metrics: context.metrics)
+                } catch {
+                    throw ConfigurationError("process.executables or process.user: \(error)")
+                }
+            },
+        ]
+    }
+}
+
+/// The roots and threads of the file subsystem. The others write with them, so they are closed last.
+private struct SharedFiles: Subsystem {
+    let files: FileSubsystem
+
+    var definitions: [JobDefinition] { [] }
+    func close() async { await files.close() }
+}
+
+/// The jobs of the file subsystem.
+private struct FileJobs: Subsystem {
+    let definitions: [JobDefinition]
+
+    func close() async {}
+}
+
+extension SubsystemFactory.Context {
+    fileprivate func files() throws -> FileSubsystem {
+        do {
+            return try shared {
+                SharedFiles(files: try FileSubsystem(try settings.settings(FileSettings.self), metrics: metrics))
+            }.files
+        } catch let error as FileError {
+            throw ConfigurationError("file.roots", "\(error)")
+        }
+    }
+
+    /// Stores results that are too large for a message. Nil if no root is writable; jobs with such results then fail.
+    fileprivate func results(bytesMax: Int) throws -> ResultFiles? {
+        let files = try files()
+        guard files.roots.roots.contains(where: \.isWritable) else { return nil }
+        return try ResultFiles(roots: files.roots, threads: files.threads, bytesMax: Int64(bytesMax))
+    }
+}
+
+extension FleetConfiguration {
+    /// Why this machine cannot serve browser jobs; nil if it can.
+    ///
+    /// - Throws: `ConfigurationError` for a setting that is wrong on every machine.
+    package func browserObstacle() throws -> String? {
+        guard let lack = BrowserPool.problem(try settings(BrowserSettings.self).pool) else { return nil }
+        if lack.reason == .badSetting { throw ConfigurationError(lack.message) }
+        return lack.message
+    }
+}

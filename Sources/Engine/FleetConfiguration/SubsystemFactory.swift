@@ -1,0 +1,170 @@
+import CoreMetrics
+import FleetModel
+import FleetObservability
+import FleetStore
+import Logging
+import PostgresClient
+import Synchronization
+
+/// How to create a subsystem from the settings.
+package struct SubsystemFactory: Sendable {
+    package typealias Make = @Sendable (Context) throws -> any Subsystem
+
+    package let name: String
+    /// Why this machine cannot run the subsystem's jobs, such as a setting without a value; nil if it can.
+    package let obstacle: @Sendable (FleetConfiguration) throws -> String?
+    private let describe: Make
+    private let make: Make
+
+    /// - Parameter describe: creates the subsystem for commands that only list job types, if `make` needs more than they have.
+    package init(
+        name: String, obstacle: @escaping @Sendable (FleetConfiguration) throws -> String? = { _ in nil },
+        describe: Make? = nil, make: @escaping Make
+    ) {
+        (self.name, self.obstacle, self.describe, self.make) = (name, obstacle, describe ?? make, make)
+    }
+
+    /// What subsystems are created from.
+    package final class Context {
+        package let settings: FleetConfiguration
+        package let metrics: any MetricsFactory
+        fileprivate let database: OnDemand<PostgresPool>?
+        fileprivate var resources: [any Subsystem] = []
+
+        fileprivate init(settings: FleetConfiguration, metrics: any MetricsFactory, database: OnDemand<PostgresPool>?) {
+            (self.settings, self.metrics, self.database) = (settings, metrics, database)
+        }
+
+        /// Returns the connections for a handler.
+        package var pool: @Sendable () -> PostgresPool {
+            { [database] in
+                guard let database else { preconditionFailure("a command that only lists job types has run a job") }
+                return database.use()
+            }
+        }
+
+        /// A resource that several subsystems use. It is created once, and closed after all of them.
+        package func shared<Resource: Subsystem>(_ make: () throws -> Resource) rethrows -> Resource {
+            if let known = resources.lazy.compactMap({ $0 as? Resource }).first { return known }
+            let resource = try make()
+            resources.append(resource)
+            return resource
+        }
+    }
+}
+
+extension [SubsystemFactory] {
+    /// The factories that `worker.subsystems` names. If it is not set, all that this machine can run.
+    ///
+    /// - Parameter others: more subsystems that the program can serve, without a factory.
+    package func served(_ settings: FleetConfiguration, others: [String] = []) throws -> [SubsystemFactory] {
+        let named = settings.workerSubsystems
+        let servable = (map(\.name) + others).sorted()
+        for name in named where !servable.contains(name) {
+            throw ProcessFailure(
+                .configuration,
+                "worker.subsystems contains '\(name)', but this program only has \(servable.joined(separator: ", "))")
+        }
+        return try filter { factory in
+            guard named.isEmpty || named.contains(factory.name) else { return false }
+            guard let obstacle = try factory.obstacle(settings) else { return true }
+            if named.isEmpty {
+                settings.logger("gaia").info("\(factory.name) is not served: \(obstacle)")
+                return false
+            }
+            throw ProcessFailure(
+                .configuration,
+                "worker.subsystems contains '\(factory.name)', which this worker cannot serve: \(obstacle)")
+        }
+    }
+
+    /// Creates the subsystems and what they share, in the order in which a worker must close them.
+    package func make(_ settings: FleetConfiguration, metrics: any MetricsFactory) async throws -> [any Subsystem] {
+        try await SubsystemFactory.make(self, settings, metrics, database: try HandlerDatabase(settings))
+    }
+
+    /// Runs `body` with the subsystems for a worker. They are closed when it returns, even if the worker has not run: a thread
+    /// that still runs C code while the process exits would crash it.
+    package func withSubsystems<Value>(
+        _ settings: FleetConfiguration, metrics: any MetricsFactory, _ body: ([any Subsystem]) async throws -> Value
+    ) async throws -> Value {
+        let subsystems = try await make(settings, metrics: metrics)
+        return try await subsystems.closing { try await body(subsystems) }
+    }
+
+    /// Runs `body` with the job types, for commands that only list them.
+    package func withDefinitions<Value>(
+        _ settings: FleetConfiguration, _ body: ([JobDefinition]) async throws -> Value
+    ) async throws -> Value {
+        let subsystems = try await SubsystemFactory.make(self, settings, MetricsRegistry(), database: nil)
+        return try await subsystems.closing { try await body(subsystems.flatMap(\.definitions)) }
+    }
+}
+
+extension SubsystemFactory {
+    /// - Parameter database: nil for commands that only list job types.
+    fileprivate static func make(
+        _ factories: [SubsystemFactory], _ settings: FleetConfiguration, _ metrics: any MetricsFactory,
+        database: HandlerDatabase?
+    ) async throws -> [any Subsystem] {
+        let context = Context(settings: settings, metrics: metrics, database: database?.pool)
+        var made: [any Subsystem] = []
+        do {
+            for factory in factories { made.append(try (database == nil ? factory.describe : factory.make)(context)) }
+        } catch {
+            for subsystem in made + context.resources { await subsystem.close() }
+            throw error
+        }
+        made += context.resources
+        if let database { made.append(database) }
+        return made.map { ClosedOnce($0) }
+    }
+}
+
+/// Lets both the worker and the code that has created a subsystem close it.
+private final class ClosedOnce: Subsystem {
+    private let subsystem: any Subsystem
+    private let isClosed = Atomic(false)
+
+    init(_ subsystem: any Subsystem) { self.subsystem = subsystem }
+
+    var definitions: [JobDefinition] { subsystem.definitions }
+    var slotLimit: Int? { subsystem.slotLimit }
+    var notices: [String] { subsystem.notices }
+    var resourceSummary: String? { subsystem.resourceSummary }
+    func run() async { await subsystem.run() }
+
+    func close() async {
+        if !isClosed.exchange(true, ordering: .relaxed) { await subsystem.close() }
+    }
+}
+
+/// Handlers have their own connections, so that they cannot delay claims and leases.
+private struct HandlerDatabase: Subsystem {
+    let pool: OnDemand<PostgresPool>
+    private let logger: Logger
+
+    init(_ settings: FleetConfiguration) throws {
+        var configuration = FleetStore.keyed(try settings.database("gaia handlers"))
+        configuration.poolSize = 2
+        configuration.retriesFirstLogin = true
+        configuration.waitsAfterCancellation = false
+        // A worker that hangs must not keep its locks.
+        configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"
+        logger = settings.logger("gaia")
+        // A handler must not keep the pool for longer without asking for it again.
+        pool = OnDemand(idleTime: .seconds(120)) { [configuration, logger] in
+            PostgresPool(configuration: configuration, logger: logger)
+        }
+    }
+
+    var definitions: [JobDefinition] { [] }
+
+    func run() async {
+        await pool.run { [logger] pool in
+            do { try await pool.run() } catch { logger.error("handlers cannot use the database: \(error)") }
+        }
+    }
+
+    func close() async {}
+}
