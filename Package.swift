@@ -125,9 +125,9 @@ let package = Package(
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["FleetWorker", "FleetModel", "FleetConfiguration"]),
-        .library(name: "FleetClient", targets: ["FleetClient", "FleetModel"]),
-        .library(name: "FleetMonitoring", targets: ["FleetMonitoring", "FleetObservability"]),
-        .library(name: "FleetTesting", targets: ["FleetTesting"]),
+        .library(name: "GAIAFleetClient", targets: ["GAIAFleetClient", "FleetModel"]),
+        .library(name: "GAIAFleetMonitoring", targets: ["GAIAFleetMonitoring", "FleetObservability"]),
+        .library(name: "GAIAFleetTesting", targets: ["GAIAFleetTesting"]),
     ],
     dependencies: [
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.0"),
@@ -149,11 +149,22 @@ let package = Package(
         // MARK: API: what users import.
 
         api.library(
+            "GAIAFleetMonitoring",
+            ["FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker", log, lifecycle]),
+        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
+        api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
+        api.library(
             "GAIAFleetSubsystems",
             [
                 "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem", "BrowserSubsystem", "FileSubsystem",
                 "NetworkSubsystem", "ProcessSubsystem", "BrowserPool", "NetworkClient", "RootedFiles",
             ]),
+
+        api.tests(
+            "GAIAFleetClientTests",
+            ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
+        api.tests(
+            "GAIAFleetTestingTests", ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
 
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
@@ -233,11 +244,6 @@ let package = Package(
         engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
-        engine.library(
-            "FleetMonitoring",
-            ["FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker", log, lifecycle]),
-        engine.library("FleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
-        engine.library("FleetTesting", ["FleetModel", "FleetClient"]),
 
         engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
         engine.tests("FleetObservabilityTests", ["FleetObservability", "FleetModel", "TestSupport", metrics, log]),
@@ -256,11 +262,6 @@ let package = Package(
         engine.tests(
             "FleetConfigurationTests",
             ["FleetConfiguration", "FleetCommands", "FleetModel", "FleetStack", "TestSupport"]),
-        engine.tests(
-            "FleetClientTests",
-            ["FleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
-        engine.tests(
-            "FleetTestingTests", ["FleetTesting", "FleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
         engine.tests(
             "FleetSimulationTests",
@@ -402,7 +403,7 @@ let package = Package(
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", "MemoryFeature", tracing,
-                "FleetClient", "FleetMonitoring", "GAIAFleetSubsystems",
+                "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems",
             ]),
         // What is deployed.
         programs.executable("gaia", ["FleetCommands", "FleetModel", arguments], linkerSettings: deployed),
@@ -412,7 +413,7 @@ let package = Package(
             process + [
                 "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
                 "LoadGenerators", "APISubsystem", "BrowserSubsystem", "BrowserPool", "NetworkSubsystem",
-                "NetworkClient", "FleetWeb", "GatewayFeature", "UsabilityFeature", "FleetClient",
+                "NetworkClient", "FleetWeb", "GatewayFeature", "UsabilityFeature", "GAIAFleetClient",
                 "ProcessSubsystem", "CurlClient", "CFloors", "AddressPolicy", "RootedFiles", "DevTools", arguments,
             ], linkerSettings: deployed),
         // A service as a user would write it: it has only the public API.
@@ -424,7 +425,7 @@ let package = Package(
             "FleetTests",
             process + [
                 "FleetTestKit", "FleetCommands", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetStack",
-                "APISubsystem", "GatewayFeature", "FleetClient",
+                "APISubsystem", "GatewayFeature", "GAIAFleetClient",
                 "AddressPolicy", "BrowserPool", "DevTools", "FleetChaos", "UsabilityFeature",
                 "CurlClient", "FleetProfiler", "RawAMQP", "TestSupport", "process-tricks",
             ], exclude: ["Resources"]),

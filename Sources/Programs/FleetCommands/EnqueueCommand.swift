@@ -1,7 +1,7 @@
 import AMQPClient
 import ArgumentParser
 import FleetBroker
-import FleetClient
+import GAIAFleetClient
 import FleetConfiguration
 import FleetModel
 import Foundation

@@ -1,6 +1,6 @@
 import AMQPClient
 import FleetBroker
-import FleetClient
+import GAIAFleetClient
 import FleetConfiguration
 import FleetModel
 import Logging

@@ -1,7 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetObservability
 import FleetWeb
 import Foundation

@@ -1,7 +1,7 @@
 import FleetConfiguration
 import FleetDashboard
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import FleetWorker

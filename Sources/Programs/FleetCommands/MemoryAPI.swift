@@ -1,7 +1,7 @@
 import APISubsystem
 import FleetConfiguration
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import Foundation

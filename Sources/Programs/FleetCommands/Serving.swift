@@ -3,7 +3,7 @@ import CLinux
 import FleetConfiguration
 import FleetDispatcher
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetObservability
 import FleetWeb
 import FleetWorker

@@ -1,6 +1,6 @@
 import FleetConfiguration
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetObservability
 import FleetTracing
 import Foundation

@@ -3,7 +3,7 @@ import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetObservability
 import FleetStore
 import FleetWeb

@@ -2,7 +2,7 @@ import ArgumentParser
 import CLinux
 import FleetConfiguration
 import FleetDashboard
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetObservability
 import FleetWeb
 import Foundation

@@ -2,7 +2,7 @@ import AMQPClient
 import ArgumentParser
 import CurlClient
 import FleetBroker
-import FleetClient
+import GAIAFleetClient
 import FleetCommands
 import FleetConfiguration
 import FleetModel

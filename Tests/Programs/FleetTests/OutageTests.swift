@@ -1,5 +1,5 @@
 import FleetBroker
-import FleetClient
+import GAIAFleetClient
 import FleetModel
 import FleetStack
 import FleetTestKit

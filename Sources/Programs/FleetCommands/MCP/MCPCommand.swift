@@ -2,7 +2,7 @@ import ArgumentParser
 import CurlClient
 import FleetConfiguration
 import FleetModel
-import FleetMonitoring
+import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import Foundation

@@ -1,7 +1,7 @@
-import FleetClient
+import GAIAFleetClient
 import FleetModel
 import FleetTestKit
-import FleetTesting
+import GAIAFleetTesting
 import TestSupport
 import Testing
 

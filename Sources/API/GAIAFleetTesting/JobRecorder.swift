@@ -1,5 +1,5 @@
-import FleetClient
 import FleetModel
+import GAIAFleetClient
 import Synchronization
 
 /// Records the jobs that your code sends. Pass its ``client`` to the code in place of a client for the broker.

@@ -1,7 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetChaos
-import FleetClient
+import GAIAFleetClient
 import FleetModel
 import FleetTestKit
 import TestSupport

@@ -1,5 +1,5 @@
-import FleetClient
 import FleetModel
+import GAIAFleetClient
 import Synchronization
 
 /// # FleetTesting
