@@ -1,4 +1,5 @@
 import CFiles
+import Digests
 import Glibc
 
 /// The attempt that writes a file. It makes the name of the temporary file unique.
@@ -69,7 +70,7 @@ package struct AtomicFile: ~Copyable, Sendable {
         _ name: String, in directory: consuming RootedDirectory, writer: FileWriter, mode: UInt32? = nil
     ) throws(FileError) -> AtomicFile {
         let path = directory.path.appending(name)
-        let stem = try temporaryStem(writer.key, path)
+        let stem = temporaryStem(writer.key, path)
         // A file with our own token exists if the ledger's answer to an earlier claim was lost.
         for token in max(1, writer.token - staleTokensMax)...max(1, writer.token) {
             try removeIfPresent("\(stem)\(token)", in: directory)
@@ -202,8 +203,8 @@ package struct AtomicFile: ~Copyable, Sendable {
         return descriptor
     }
 
-    private static func temporaryStem(_ key: String, _ path: RootedPath) throws(FileError) -> String {
-        let digest = try FileDigest.hexadecimal(.sha256, of: Array("\(key)\u{0}\(path)".utf8))
+    private static func temporaryStem(_ key: String, _ path: RootedPath) -> String {
+        let digest = Digest.sha256("\(key)\u{0}\(path)")
         return "\(RootedFiles.reservedPrefix)\(digest.prefix(24))-"
     }
 

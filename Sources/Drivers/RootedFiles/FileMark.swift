@@ -1,4 +1,5 @@
 import CFiles
+import Digests
 import Glibc
 
 /// Records in an extended attribute which job wrote a file. So when the job runs again, it can check whether it wrote the
@@ -13,8 +14,8 @@ package struct FileMark: Sendable, Hashable {
     /// - Parameters:
     ///   - key: the job's idempotency key.
     ///   - effect: what the job does, such as `move data:a data:b`, so that two effects of one job differ.
-    package init(key: String, effect: String) throws(FileError) {
-        digits = String(try FileDigest.hexadecimal(.sha256, of: Array("\(key)\u{0}\(effect)".utf8)).prefix(32))
+    package init(key: String, effect: String) {
+        digits = String(Digest.sha256("\(key)\u{0}\(effect)").prefix(32))
     }
 }
 

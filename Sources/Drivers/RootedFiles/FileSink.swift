@@ -1,3 +1,4 @@
+import Digests
 import Synchronization
 
 /// A result file, as a job's output describes it.
@@ -28,7 +29,7 @@ package struct FileReference: Codable, Sendable, Hashable {
 package final class FileSink: Sendable {
     private struct Parts: ~Copyable {
         var file: AtomicFile
-        var digest: FileDigest
+        var digest: Digest
     }
 
     private let parts: Mutex<Parts?>
@@ -38,7 +39,7 @@ package final class FileSink: Sendable {
 
     init(_ file: consuming AtomicFile, threads: FileThreads, bytesMax: Int64) throws(FileError) {
         path = file.path
-        parts = Mutex(Parts(file: file, digest: try FileDigest(.sha256)))
+        parts = Mutex(Parts(file: file, digest: try Digest(.sha256)))
         self.threads = threads
         self.bytesMax = bytesMax
     }
@@ -115,4 +116,21 @@ package final class FileSink: Sendable {
     }
 
     private var ended: FileError { FileError(.busy, "\(path)", "is already finished or deleted") }
+}
+
+extension Digest {
+    /// - Throws: if this machine's OpenSSL is configured to reject the algorithm.
+    package init(_ algorithm: Algorithm) throws(FileError) {
+        guard let digest = Digest(ifAllowed: algorithm) else {
+            throw FileError(
+                .system, algorithm.rawValue, "is not allowed by this machine's OpenSSL configuration; use sha256")
+        }
+        self = digest
+    }
+
+    package static func hexadecimal(_ algorithm: Algorithm, of bytes: [UInt8]) throws(FileError) -> String {
+        var digest = try Digest(algorithm)
+        bytes.withUnsafeBytes { digest.update($0) }
+        return digest.hexadecimal()
+    }
 }

@@ -1,3 +1,5 @@
+import Digests
+
 /// Writes results that are too large for a message to files.
 package struct ResultFiles: Sendable {
     /// The default path of results, under the first writable root.
@@ -34,9 +36,9 @@ package struct ResultFiles: Sendable {
     ///
     /// - Parameter suffix: appended to the name, such as `.json`.
     package func path(type: String, key: String, suffix: String = "") throws(FileError) -> RootedPath {
-        let shard = String(try FileDigest.hexadecimal(.sha256, of: Array(key.utf8)).prefix(2))
+        let shard = String(Digest.sha256(key).prefix(2))
         var text = pattern
-        for (place, value) in [("{type}", try Self.name(type)), ("{shard}", shard), ("{key}", try Self.name(key))] {
+        for (place, value) in [("{type}", Self.name(type)), ("{shard}", shard), ("{key}", Self.name(key))] {
             text = text.split(separator: place, omittingEmptySubsequences: false).joined(separator: value)
         }
         return try RootedPath(text + suffix)
@@ -70,7 +72,7 @@ package struct ResultFiles: Sendable {
 
     /// Turns a key or type into a file name. Letters, digits, `-`, `_` and dots inside the name stay; other bytes become `%` and
     /// two digits. A name that is too long is cut and gets a digest, so that two keys never share a file.
-    static func name(_ text: String) throws(FileError) -> String {
+    static func name(_ text: String) -> String {
         var name = ""
         for byte in text.utf8 {
             switch byte {
@@ -82,6 +84,6 @@ package struct ResultFiles: Sendable {
             }
         }
         guard name.utf8.count > 180 else { return name }
-        return "\(name.prefix(120))%~\(try FileDigest.hexadecimal(.sha256, of: Array(text.utf8)).prefix(32))"
+        return "\(name.prefix(120))%~\(Digest.sha256(text).prefix(32))"
     }
 }

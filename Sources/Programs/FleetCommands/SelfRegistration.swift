@@ -1,3 +1,4 @@
+import Digests
 import FleetConfiguration
 import FleetModel
 import FleetStore
@@ -28,7 +29,7 @@ final class SelfRegistration: Sendable {
     init(_ kind: String, _ name: String, _ configuration: FleetConfiguration) throws {
         serviceName = ServiceInstance.reservedPrefix + kind
         let allowed = name.filter(ServiceInstance.isInName).suffix(ServiceInstance.nameBytesMax / 2)
-        self.name = try ServiceInstance.isName(name) ? name : "\(AccessSecret.hash(name).prefix(8))-\(allowed)"
+        self.name = ServiceInstance.isName(name) ? name : "\(Digest.sha256(name).prefix(8))-\(allowed)"
         settings = try configuration.settings(RegistrySettings.self)
         logger = configuration.logger
     }

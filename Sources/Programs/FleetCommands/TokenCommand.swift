@@ -57,7 +57,7 @@ struct TokenCommand: AsyncParsableCommand {
                             "'\(other)' is not a pull subsystem; "
                                 + "to add it: gaia subsystem add \(other) --pull")
                     }
-                    let hash = try AccessSecret.hash(secret)
+                    let hash = AccessSecret.hash(secret)
                     if try await store.addAccessToken(
                         name, hash: hash, subsystems: Set(subsystems).sorted(), worker: worker, role: role,
                         services: Set(services).sorted())

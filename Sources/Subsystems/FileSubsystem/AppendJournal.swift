@@ -1,3 +1,4 @@
+import Digests
 import RootedFiles
 
 /// Makes appending idempotent. Next to the file is a journal, in which each job records where its bytes go before it writes
@@ -41,7 +42,7 @@ struct AppendJournal: ~Copyable, Sendable {
         _ name: String, key: String, in directory: borrowing RootedDirectory, mode: UInt32, creates: Bool,
         _ settings: FileSettings
     ) throws -> AppendJournal? {
-        var journal = try directory.file(try Self.name(of: name), .creating(mode: 0o600))
+        var journal = try directory.file(Self.name(of: name), .creating(mode: 0o600))
         guard try journal.tryLock() else { return nil }
         // While holding the lock, so that only one of two concurrent jobs creates the file.
         let isMade = try creates && directory.status(name) == nil
@@ -51,15 +52,15 @@ struct AppendJournal: ~Copyable, Sendable {
     }
 
     /// The name of a file's journal.
-    static func name(of name: String) throws(FileError) -> String {
-        let digest = try FileDigest.hexadecimal(.sha256, of: Array(name.utf8))
+    static func name(of name: String) -> String {
+        let digest = Digest.sha256(name)
         return "\(RootedFiles.reservedPrefix)append-\(digest.prefix(24))"
     }
 
     private init(
         _ journal: consuming RegularFile, _ target: consuming RegularFile, key: String, entriesMax: Int
     ) throws {
-        let digits = Array(try FileDigest.hexadecimal(.sha256, of: Array(key.utf8)).utf8.prefix(Self.keyDigits))
+        let digits = Array(Digest.sha256(key).utf8.prefix(Self.keyDigits))
         let status = try target.status()
         var found = try Self.find(digits, inode: status.inode, in: journal, entriesMax: entriesMax)
         if let newest = found.newest, newest.count > 0, status.bytes < newest.offset + newest.count {

@@ -57,7 +57,7 @@ extension CopyParameters {
         let write = IdempotentWrite(
             path: to, when: when ?? .any, mode: try FileParameters.mode(mode), parents: parents ?? false,
             // Includes the state of the source, so a repeat copies the file again if it has changed since.
-            mark: try FileMark(
+            mark: FileMark(
                 key: context.key,
                 effect:
                     "copy \(from) \(to) \(source.status.inode) \(source.status.bytes) \(source.status.modifiedNanoseconds)"

@@ -151,7 +151,7 @@ struct Removal: ~Copyable, Sendable {
     /// Deletes the journal that append jobs left next to the file.
     private func removeJournal(of name: String, in directory: borrowing RootedDirectory) throws {
         do {
-            try directory.remove(try AppendJournal.name(of: name))
+            try directory.remove(AppendJournal.name(of: name))
         } catch  where error.reason == .notFound {}
     }
 }

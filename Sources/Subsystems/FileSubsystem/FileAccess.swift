@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import RootedFiles
 
@@ -50,14 +51,14 @@ struct FileAccess: Sendable {
         _ body: () async throws -> Value
     ) async throws -> Value {
         guard isWanted == true else { return try await body() }
-        return try await context.withLock(try Self.lockName(path)) { _ in try await body() }
+        return try await context.withLock(Self.lockName(path)) { _ in try await body() }
     }
 
     /// `file/` and the path, or its digest if that would be too long.
-    static func lockName(_ path: RootedPath) throws(FileError) -> String {
+    static func lockName(_ path: RootedPath) -> String {
         let name = "file/\(path)"
         if name.utf8.count <= LockLimit.nameBytesMax { return name }
-        return "file/sha256:\(try FileDigest.hexadecimal(.sha256, of: Array("\(path)".utf8)))"
+        return "file/sha256:\(Digest.sha256("\(path)"))"
     }
 }
 

@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import RootedFiles
 
@@ -9,7 +10,7 @@ package struct HashParameters: FileJob {
 
     package var path: String
     /// `sha256` when absent.
-    package var algorithm: FileDigest.Algorithm?
+    package var algorithm: Digest.Algorithm?
     /// The expected checksum, in hexadecimal digits. The job fails if the file has another one.
     package var expected: String?
 
@@ -18,11 +19,11 @@ package struct HashParameters: FileJob {
             "path": FileParameters.pathSchema,
             "algorithm": .string(
                 description: "sha256 when absent; md5, sha1 and crc32 detect accidental changes, not attacks",
-                values: FileDigest.Algorithm.allCases.map(\.rawValue)),
+                values: Digest.Algorithm.allCases.map(\.rawValue)),
             "expected": .string(description: "hexadecimal digits; the job fails if the file has another checksum"),
         ], required: ["path"])
 
-    package init(path: String, algorithm: FileDigest.Algorithm? = nil, expected: String? = nil) {
+    package init(path: String, algorithm: Digest.Algorithm? = nil, expected: String? = nil) {
         self.path = path
         self.algorithm = algorithm
         self.expected = expected
@@ -42,7 +43,7 @@ package struct HashParameters: FileJob {
 /// The output of `file.hash.v1`.
 package struct HashOutput: Codable, Sendable {
     package let path: String
-    package let algorithm: FileDigest.Algorithm
+    package let algorithm: Digest.Algorithm
     /// Lower-case hexadecimal digits.
     package let digest: String
     package let bytes: Int64
@@ -52,11 +53,11 @@ extension HashParameters {
     /// The state between steps.
     struct Progress: ~Copyable, Sendable {
         var pieces: FilePieces
-        var digest: FileDigest
+        var digest: Digest
         let before: FileStatus
 
-        init(_ file: consuming RegularFile, _ algorithm: FileDigest.Algorithm) throws {
-            let digest = try FileDigest(algorithm)
+        init(_ file: consuming RegularFile, _ algorithm: Digest.Algorithm) throws {
+            let digest = try Digest(algorithm)
             before = try file.status()
             pieces = FilePieces(file)
             self.digest = digest
@@ -108,7 +109,7 @@ extension HashParameters {
     }
 }
 
-extension FileDigest.Algorithm {
+extension Digest.Algorithm {
     /// Hexadecimal digits of a digest.
     fileprivate var digits: Int {
         switch self {

@@ -61,7 +61,7 @@ extension MoveParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> MoveOutput {
         let (from, to) = (try RootedPath(from), try RootedPath(to))
         // The source is marked before it is renamed, so the moved file has the mark.
-        let mark = try FileMark(key: context.key, effect: "move \(from) \(to)")
+        let mark = FileMark(key: context.key, effect: "move \(from) \(to)")
         let output = try await files.exclusively(exclusive, to, context) {
             try await move(from, to, mark, files, context)
         }

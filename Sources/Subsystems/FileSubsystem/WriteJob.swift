@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import FoundationEssentials
 import RootedFiles
@@ -61,10 +62,10 @@ extension WriteParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> WriteOutput {
         let path = try RootedPath(path)
         let bytes = try FileContent.bytes(content, contentBase64)
-        let sha256 = try FileDigest.hexadecimal(.sha256, of: bytes)
+        let sha256 = Digest.sha256(bytes)
         let write = IdempotentWrite(
             path: path, when: when ?? .any, mode: try FileParameters.mode(mode), parents: parents ?? false,
-            mark: try FileMark(key: context.key, effect: "write \(path) \(sha256)"), context: context)
+            mark: FileMark(key: context.key, effect: "write \(path) \(sha256)"), context: context)
         let isPlaced = try await files.exclusively(exclusive, path, context) {
             try await write.run(files) { file in
                 try bytes.withUnsafeBytes { try file.write($0) }

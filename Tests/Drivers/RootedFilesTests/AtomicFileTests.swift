@@ -103,14 +103,14 @@ struct AtomicFileTests {
 
     @Test("A file records which job wrote it")
     func mark() throws {
-        let mark = try FileMark(key: "job", effect: "write data:file")
+        let mark = FileMark(key: "job", effect: "write data:file")
         var file = try open()
         let isKept = try file.setMark(mark)
         try file.commit(.any)
         let placed = try roots.file(RootedPath("data:file"))
         #expect(placed.hasMark(mark) == isKept)
-        #expect(try !placed.hasMark(FileMark(key: "job", effect: "write data:other")))
-        #expect(try !placed.hasMark(FileMark(key: "other", effect: "write data:file")))
+        #expect(placed.hasMark(FileMark(key: "job", effect: "write data:other")) == false)
+        #expect(placed.hasMark(FileMark(key: "other", effect: "write data:file")) == false)
     }
 
     @Test("Parts of another file can be appended")

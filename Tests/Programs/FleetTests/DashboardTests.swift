@@ -314,7 +314,7 @@ struct DashboardTests {
             _ = try await store.removeAccessToken("bo")
             #expect(try await viewer.get("/jobs").status == 303)
 
-            let hash = try AccessSecret.hash(HTTPFleet.token)
+            let hash = AccessSecret.hash(HTTPFleet.token)
             for (end, status) in [(1, 303), (99_999_999_999, 200)] {
                 let signature = TokenSigner(key: Array(hash.utf8)).mac("0.\(end).\(hash)")
                 viewer.cookie = "\(viewer.cookie.prefix { $0 != "=" })=0.\(end).\(signature)"

@@ -234,7 +234,7 @@ struct RegistryTests {
             let route = GatewayRoute(
                 host: "api.example", prefix: "/api/run", target: .jobs(["api.request.v1", "file"]), wait: .seconds(5))
             let stored = APIKey(
-                id: 1, hash: try AccessSecret.hash(key), principal: "ada", ratePerSecond: 50, quotaPerDay: 100_000)
+                id: 1, hash: AccessSecret.hash(key), principal: "ada", ratePerSecond: 50, quotaPerDay: 100_000)
             let state = try await place.withStore { try await $0.gatewayState() }
             #expect(key.hasPrefix("gk_") && state == GatewayState(routes: [route], keys: [stored]))
             #expect(try await place.command("route list").contains("jobs api.request.v1,file"))

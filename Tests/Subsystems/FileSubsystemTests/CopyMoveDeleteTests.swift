@@ -124,7 +124,7 @@ struct MoveTests {
         #expect(try String(contentsOfFile: "\(place)/b", encoding: .utf8) == "x")
         let file = try fixture.subsystem.roots.file(RootedPath("other:b"))
         // A repeat is detected if the file system supports extended attributes.
-        if try file.hasMark(FileMark(key: "job", effect: "move data:a other:b")) {
+        if file.hasMark(FileMark(key: "job", effect: "move data:a other:b")) {
             let again: MoveOutput = try await fixture.run(parameters, token: 2)
             #expect(again.repeated)
         }

@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import Foundation
 import RootedFiles
@@ -7,12 +8,12 @@ import Testing
 
 @Suite("file.hash.v1")
 struct HashTests {
-    @Test("Checksums match those of the system's tools", arguments: FileDigest.Algorithm.allCases)
-    func known(_ algorithm: FileDigest.Algorithm) async throws {
+    @Test("Checksums match those of the system's tools", arguments: Digest.Algorithm.allCases)
+    func known(_ algorithm: Digest.Algorithm) async throws {
         let fixture = try FileFixture()
         let content = (0..<3_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 7) }
         try fixture.write(content, to: "root/file")
-        let expected = try FileDigest.hexadecimal(algorithm, of: content)
+        let expected = try Digest.hexadecimal(algorithm, of: content)
         let output: HashOutput = try await fixture.run(
             HashParameters(path: "data:file", algorithm: algorithm, expected: expected.uppercased()))
         #expect(output.digest == expected)

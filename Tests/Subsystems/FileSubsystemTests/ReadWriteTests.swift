@@ -171,7 +171,7 @@ struct WriteTests {
         #expect(locks.held.isEmpty)
         _ = try await fixture.text(WriteParameters(path: "data:file", content: "x")) { #expect(locks.held.isEmpty) }
         let long = try RootedPath("data:" + String(repeating: "n", count: 220))
-        #expect(try FileAccess.lockName(long).utf8.count <= LockLimit.nameBytesMax)
-        #expect(try FileAccess.lockName(long) != FileAccess.lockName(long.appending("x")))
+        #expect(FileAccess.lockName(long).utf8.count <= LockLimit.nameBytesMax)
+        #expect(FileAccess.lockName(long) != FileAccess.lockName(long.appending("x")))
     }
 }

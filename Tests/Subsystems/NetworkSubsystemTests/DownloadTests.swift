@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import FleetStack
 import Foundation
@@ -16,7 +17,7 @@ private func served(_ size: Int) async throws -> Data {
     }
 }
 
-private func sha256(_ data: Data) throws -> String { try FileDigest.hexadecimal(.sha256, of: Array(data)) }
+private func sha256(_ data: Data) throws -> String { Digest.sha256(Array(data)) }
 
 @Suite("Downloads", .timeLimit(.minutes(30)))
 struct DownloadTests {
@@ -89,8 +90,8 @@ struct DownloadTests {
     @Test("The checksum is checked before the file appears", arguments: ["sha256", "sha512", "md5"])
     func checksum(_ algorithm: String) async throws {
         let server = try await FileServer.shared.value
-        let expected = try FileDigest.hexadecimal(
-            try #require(FileDigest.Algorithm(rawValue: algorithm)), of: Array(try await served(50_000)))
+        let expected = try Digest.hexadecimal(
+            try #require(Digest.Algorithm(rawValue: algorithm)), of: Array(try await served(50_000)))
         try await NetworkFixture.with { fixture in
             let good = try await fixture.download(
                 DownloadParameters(

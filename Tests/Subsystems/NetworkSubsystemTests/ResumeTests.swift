@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import Foundation
 import RootedFiles
@@ -208,7 +209,7 @@ struct ResumeTests {
         try await NetworkFixture.with { fixture in
             let parts = "\(fixture.directory)/\(PartialFiles.directoryName)"
             try FileManager.default.createDirectory(atPath: parts, withIntermediateDirectories: false)
-            let stem = try FileDigest.hexadecimal(.sha256, of: Array("job\u{0}data:a".utf8)).prefix(32)
+            let stem = Digest.sha256("job\u{0}data:a").prefix(32)
             try Data(text.utf8).write(to: URL(fileURLWithPath: "\(parts)/\(stem).json"))
             #expect(try await fixture.download(DownloadParameters(url: url, path: "data:a")).bytes == 1_000)
             #expect(try fixture.files() == ["a"])

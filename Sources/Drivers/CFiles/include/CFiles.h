@@ -1,5 +1,5 @@
-/// System calls on files that glibc or Swift's Glibc module lacks, and checksums by OpenSSL and zlib. Pointers need to be valid
-/// only during the call. Every function that can fail returns -1 and sets errno, unless it says otherwise.
+/// System calls on files that glibc or Swift's Glibc module lacks. Pointers need to be valid only during the call.
+/// Every function that can fail returns -1 and sets errno, unless it says otherwise.
 #ifndef CFILES_H
 #define CFILES_H
 
@@ -48,27 +48,6 @@ struct gaia_directory_stream *_Nullable gaia_directory_stream_open(int descripto
 /// The next name, valid until the next call; NULL at the end with errno 0, or on failure with errno set.
 const char *_Nullable gaia_directory_stream_next(struct gaia_directory_stream *_Nonnull stream);
 void gaia_directory_stream_close(struct gaia_directory_stream *_Nonnull stream);
-
-enum gaia_digest_kind {
-    GAIA_DIGEST_SHA256,
-    GAIA_DIGEST_SHA512,
-    GAIA_DIGEST_SHA1,
-    GAIA_DIGEST_MD5,
-    GAIA_DIGEST_CRC32,
-};
-
-/// The length of the longest digest.
-#define GAIA_DIGEST_BYTES_MAX 64
-
-struct gaia_digest;
-
-/// Returns NULL if there is not enough memory, or if this machine's OpenSSL is configured to reject the algorithm.
-struct gaia_digest *_Nullable gaia_digest_open(enum gaia_digest_kind kind);
-/// Returns 0, or -1 if OpenSSL fails, which it does not after a successful open.
-int gaia_digest_update(struct gaia_digest *_Nonnull digest, const void *_Nullable bytes, size_t count);
-/// Writes the digest and returns its length, or -1 as above. Add nothing after this.
-int gaia_digest_finish(struct gaia_digest *_Nonnull digest, uint8_t output[_Nonnull GAIA_DIGEST_BYTES_MAX]);
-void gaia_digest_close(struct gaia_digest *_Nonnull digest);
 
 #ifdef __cplusplus
 }

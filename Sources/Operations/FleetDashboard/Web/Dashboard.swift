@@ -82,7 +82,7 @@ package final class Dashboard: Pages, Service {
         pool = OnDemand(idleTime: Self.idleTime + settings.timeout) { [database] in
             PostgresPool(configuration: database, logger: logger)
         }
-        signIn = try SignIn(http.token, session: settings.session, pool: pool)
+        signIn = SignIn(http.token, session: settings.session, pool: pool)
     }
 
     package func run() async throws {

@@ -19,8 +19,8 @@ final class SignIn: Sendable {
     private let pool: OnDemand<PostgresPool>
     private let remembered = Mutex<[Int64: DashboardUser]>([:])
 
-    init(_ token: BearerToken, session: Duration, pool: OnDemand<PostgresPool>) throws {
-        owner = DashboardUser(id: 0, name: "http.token", role: .operator, hash: try token.hash)
+    init(_ token: BearerToken, session: Duration, pool: OnDemand<PostgresPool>) {
+        owner = DashboardUser(id: 0, name: "http.token", role: .operator, hash: token.hash)
         signer = TokenSigner(key: Array(owner.hash.utf8))
         seconds = session.components.seconds
         self.pool = pool
@@ -31,7 +31,7 @@ final class SignIn: Sendable {
 
     /// The value of `Set-Cookie` for this secret.
     func cookie(for secret: String, isSecure: Bool) async throws -> String {
-        let hash = try AccessSecret.hash(secret.filter { !$0.isWhitespace })
+        let hash = AccessSecret.hash(secret.filter { !$0.isWhitespace })
         let isOwner = signer.isMAC(signer.mac(hash), of: owner.hash)
         guard let user = try await isOwner ? owner : FleetStore(pool: pool.use()).dashboardUser(hash: hash) else {
             throw PageError(

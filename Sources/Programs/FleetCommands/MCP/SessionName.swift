@@ -1,7 +1,7 @@
+import Digests
 import FleetConfiguration
 import FleetModel
 import Foundation
-import RootedFiles
 
 /// Gives each live `gaia mcp` on a host its own name.
 ///
@@ -24,7 +24,7 @@ enum SessionName {
             String(String.UnicodeScalarView(PrintableText.escaped($0).unicodeScalars.prefix(30)))
         }
         // Different folders can have the same last part.
-        let first = "\(words.joined(separator: "-"))-\(try digest(host + path).prefix(6))"
+        let first = "\(words.joined(separator: "-"))-\(Digest.sha256(host + path).prefix(6))"
         for number in 1...sessionsMax {
             let name = number == 1 ? first : "\(first)-\(number)"
             if try lock(name) { return name }
@@ -32,15 +32,11 @@ enum SessionName {
         throw ProcessFailure(.refused, "\(sessionsMax) sessions already run in this folder; pass --name")
     }
 
-    private static func digest(_ text: String) throws -> String {
-        try FileDigest.hexadecimal(.sha256, of: Array(text.utf8))
-    }
-
     /// Binds an abstract socket and leaves it open. It needs no file, and Linux frees it however the process ends.
     private static func lock(_ name: String) throws -> Bool {
         var address = sockaddr_un()
         address.sun_family = sa_family_t(AF_UNIX)
-        let path = Array("\0gaia-session-\(try digest(name))".utf8)
+        let path = Array("\0gaia-session-\(Digest.sha256(name))".utf8)
         withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: path) }
         let descriptor = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
         let code = withUnsafePointer(to: address) {

@@ -1,4 +1,5 @@
 internal import COpenSSL
+import Digests
 internal import Glibc
 
 /// The fields of a certificate, as text.
@@ -51,7 +52,7 @@ package struct PeerCertificate: Sendable, Equatable {
         var digest = [UInt8](repeating: 0, count: Int(EVP_MAX_MD_SIZE))
         var count: UInt32 = 0
         guard X509_digest(raw, EVP_sha256(), &digest, &count) == 1 else { return "" }
-        return digest.prefix(Int(count)).map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
+        return Digest.hexadecimal(digest.prefix(Int(count)))
     }
 
     private static func names(_ raw: OpaquePointer) -> ([String], Int) {

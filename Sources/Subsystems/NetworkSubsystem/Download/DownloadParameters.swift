@@ -1,4 +1,5 @@
 import CurlClient
+import Digests
 import FleetModel
 import RootedFiles
 
@@ -136,16 +137,16 @@ package struct DownloadParameters: JobParameters {
 
 /// The expected checksum of a file.
 struct Checksum: Sendable, Equatable {
-    let algorithm: FileDigest.Algorithm
+    let algorithm: Digest.Algorithm
     /// In lower-case hexadecimal.
     let digest: String
 
     /// The size of each digest, in bytes.
-    private static let sizes: [FileDigest.Algorithm: Int] = [.sha256: 32, .sha512: 64, .md5: 16]
+    private static let sizes: [Digest.Algorithm: Int] = [.sha256: 32, .sha512: 64, .md5: 16]
 
     init?(_ text: String) {
         let parts = text.split(separator: ":", maxSplits: 1)
-        guard parts.count == 2, let algorithm = FileDigest.Algorithm(rawValue: parts[0].lowercased()),
+        guard parts.count == 2, let algorithm = Digest.Algorithm(rawValue: parts[0].lowercased()),
             let size = Self.sizes[algorithm], parts[1].utf8.count == 2 * size,
             parts[1].utf8.allSatisfy({ UnicodeScalar($0).properties.isASCIIHexDigit })
         else { return nil }

@@ -1,4 +1,5 @@
 import CurlClient
+import Digests
 import FleetModel
 import FoundationEssentials
 import NetworkClient
@@ -101,7 +102,7 @@ extension NetworkSubsystem {
         let ifExists = parameters.ifExists ?? .replace
         try await context.confirmClaim()
         do {
-            try await part.commit(replacing: ifExists == .replace, mark: try checks.mark)
+            try await part.commit(replacing: ifExists == .replace, mark: checks.mark)
             return true
         } catch let error as FileError where error.reason == .exists && ifExists == .keep {
             return false
@@ -115,7 +116,7 @@ extension NetworkSubsystem {
         _ target: RootedPath, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks
     ) async throws -> DownloadOutput? {
         if ifExists == .replace { return nil }
-        let mark = try checks.mark
+        let mark = checks.mark
         let found = try await threads.run { [roots] () throws -> (isOurs: Bool, bytes: Int64)? in
             guard try roots.status(target) != nil else { return nil }
             let file = try roots.file(target)
@@ -130,7 +131,7 @@ extension NetworkSubsystem {
         return DownloadOutput(target, sha256, bytes: found.bytes, status: found.isOurs ? "repeated" : "kept")
     }
 
-    private func digest(of target: RootedPath, _ algorithm: FileDigest.Algorithm) async throws -> String {
+    private func digest(of target: RootedPath, _ algorithm: Digest.Algorithm) async throws -> String {
         try await threads.run { [roots] in try SteppedFileDigest(try roots.file(target), algorithm) }.digest(threads)
     }
 }
@@ -152,7 +153,7 @@ struct DownloadChecks: Sendable {
     }
 
     /// Identifies the file of this job, so that a repeat recognises it.
-    var mark: FileMark { get throws(FileError) { try FileMark(key: key, effect: effect) } }
+    var mark: FileMark { FileMark(key: key, effect: effect) }
 
     /// Checks the size. Also used for the announced size, so that a wrong one fails before the download.
     func check(size bytes: Int64) throws(JobFailure) {

@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import FoundationEssentials
 import RootedFiles
@@ -39,7 +40,7 @@ final class PartialFile: Sendable {
         in directory: consuming RootedDirectory, target: RootedPath, url: String, writer: FileWriter, roots: FileRoots,
         threads: FileThreads
     ) throws(FileError) {
-        let digest = try FileDigest.hexadecimal(.sha256, of: Array("\(writer.key)\u{0}\(target)".utf8))
+        let digest = Digest.sha256("\(writer.key)\u{0}\(target)")
         stem = String(digest.prefix(32))
         self.target = target
         self.url = url
@@ -96,7 +97,7 @@ final class PartialFile: Sendable {
     // MARK: Finishing
 
     /// The digest of the file as read back from the disk.
-    func digest(_ algorithm: FileDigest.Algorithm) async throws -> String {
+    func digest(_ algorithm: Digest.Algorithm) async throws -> String {
         let reading = try await run { parts in
             try parts.file?.sync()
             return try SteppedFileDigest(try parts.directory.file(parts.name), algorithm)

@@ -1,3 +1,4 @@
+import Digests
 import RootedFiles
 import Synchronization
 
@@ -5,13 +6,13 @@ import Synchronization
 final class SteppedFileDigest: Sendable {
     private struct Parts: ~Copyable {
         var pieces: FilePieces
-        var digest: FileDigest
+        var digest: Digest
     }
 
     private let parts: Mutex<Parts?>
 
-    init(_ file: consuming RegularFile, _ algorithm: FileDigest.Algorithm) throws(FileError) {
-        parts = Mutex(Parts(pieces: FilePieces(file), digest: try FileDigest(algorithm)))
+    init(_ file: consuming RegularFile, _ algorithm: Digest.Algorithm) throws(FileError) {
+        parts = Mutex(Parts(pieces: FilePieces(file), digest: try Digest(algorithm)))
     }
 
     /// The digest in lower-case hexadecimal digits. Call this once.

@@ -1,6 +1,6 @@
+import Digests
 import FleetModel
 import FoundationEssentials
-import NetworkClient
 
 /// What a client of live events can do: the claims of its token.
 package struct LiveGrant: Sendable {
@@ -65,12 +65,12 @@ package struct TokenSigner: Sendable {
 
     /// HMAC-SHA256 of a text, in base64url.
     package func mac(_ text: String) -> String {
-        Self.encoded(MessageAuthentication.code(of: Array(text.utf8), key: key))
+        Self.encoded(Digest.hmac(of: Array(text.utf8), key: key))
     }
 
     /// Whether `code` is the ``mac(_:)`` of the text. Compares in constant time.
     package func isMAC(_ code: some StringProtocol, of text: String) -> Bool {
-        MessageAuthentication.areEqual(Array(code.utf8), Array(mac(text).utf8))
+        Digest.areEqual(Array(code.utf8), Array(mac(text).utf8))
     }
 
     package func token(for grant: LiveGrant) -> String {
@@ -132,5 +132,5 @@ extension BearerToken {
     package var signer: TokenSigner { TokenSigner(key: bytes) }
 
     /// The same hash as that of an access token.
-    package var hash: String { get throws { try AccessSecret.hash(String(decoding: bytes, as: UTF8.self)) } }
+    package var hash: String { AccessSecret.hash(String(decoding: bytes, as: UTF8.self)) }
 }

@@ -1,6 +1,6 @@
+import Digests
 import FleetModel
 import FleetStore
-import RootedFiles
 
 /// The settings `pull.…`.
 package struct PullSettings: SettingGroup {
@@ -34,10 +34,8 @@ package struct PullSettings: SettingGroup {
 package enum AccessSecret {
     /// 256 random bits. The prefix lets secret scanners recognise it.
     package static func random(prefix: String = "gaia_") -> String {
-        prefix + (0..<64).map { _ in String(UInt8.random(in: 0..<16), radix: 16) }.joined()
+        prefix + Digest.hexadecimal((0..<32).map { _ in UInt8.random(in: 0...255) })
     }
 
-    package static func hash(_ secret: String) throws -> String {
-        try FileDigest.hexadecimal(.sha256, of: Array(secret.utf8))
-    }
+    package static func hash(_ secret: String) -> String { Digest.sha256(secret) }
 }

@@ -1,3 +1,4 @@
+import Digests
 import FleetDispatcher
 import FleetModel
 import FleetStore
@@ -60,7 +61,7 @@ private struct ClientJob {
         else {
             throw Problem.badRequest("an idempotency key must have 1 to \(Self.keyBytesMax) letters, digits and _ . -")
         }
-        identity = JobIdentity(subsystem: subsystem, key: "gw-\(try AccessSecret.hash(principal).prefix(32))-\(key)")
+        identity = JobIdentity(subsystem: subsystem, key: "gw-\(Digest.sha256(principal).prefix(32))-\(key)")
     }
 
     /// - Parameter record: nil if the job was just enqueued.

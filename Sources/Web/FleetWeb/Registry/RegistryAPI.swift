@@ -1,4 +1,5 @@
 import AddressPolicy
+import Digests
 import FleetModel
 import FleetStore
 import HTTPTypes
@@ -12,7 +13,7 @@ final class RegistryAPI: Sendable {
         /// From the content, so that it is the same at each process.
         let tag: String
 
-        init(_ text: String) throws { (self.text, tag) = (text, "\"\(try AccessSecret.hash(text).prefix(32))\"") }
+        init(_ text: String) { (self.text, tag) = (text, "\"\(Digest.sha256(text).prefix(32))\"") }
     }
 
     private let store: FleetStore
@@ -38,9 +39,9 @@ final class RegistryAPI: Sendable {
             let services = try await retryingOnce { try await store.services() }
             let texts = services.map(Self.text)
             var documents: [String?: Document] = [
-                nil: try Document(#"{"services":[\#(texts.joined(separator: ","))]}"#)
+                nil: Document(#"{"services":[\#(texts.joined(separator: ","))]}"#)
             ]
-            for (service, text) in zip(services, texts) { documents[service.name] = try Document(text) }
+            for (service, text) in zip(services, texts) { documents[service.name] = Document(text) }
             return documents
         }
     }

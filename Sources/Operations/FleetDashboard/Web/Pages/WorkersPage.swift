@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -69,8 +70,7 @@ extension PageContext {
             return "<div>\(HTML.link(to: identity)) <span class='hint'>\(text, max: 400)</span></div>"
         }
         let input: HTML = "<input name='text' aria-label='Your answer' placeholder='Your answer' required>"
-        // Without a hash, the answer is refused.
-        let hash = (try? AccessSecret.hash(session.question ?? "")) ?? ""
+        let hash = Digest.sha256(session.question ?? "")
         let answer = button("Answer", .answer, ["session": session.name, "question": hash], inputs: input)
         let question = isBrief || session.answer != nil ? nil : session.question
         return
