@@ -122,6 +122,8 @@ let package = Package(
     products: [
         .executable(name: "gaia", targets: ["gaia"]),
         .executable(name: "gaia-lab", targets: ["gaia-lab"]),
+        // For Benchmarks/Package.swift. Other packages cannot use it, because its declarations are not public.
+        .library(name: "Internals", targets: ["FleetLab", "FleetChaos", "LoadGenerators"]),
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["FleetWorker", "FleetModel", "FleetConfiguration"]),
@@ -208,7 +210,7 @@ let package = Package(
         subsystems.tests(
             "BrowserPoolTests",
             [
-                "BrowserPool", "LoadGenerators", "DevTools", "EgressProxy", "AddressPolicy", "FleetStack",
+                "BrowserPool", "DevTools", "EgressProxy", "AddressPolicy", "FleetStack",
                 "ProcessRunner", "browser-worker", "TestSupport",
             ]),
 
@@ -369,20 +371,13 @@ let package = Package(
             ]),
         operations.tests("FleetDashboardTests", ["FleetDashboard", "FleetStore", "FleetBroker"]),
 
-        // MARK: Lab: private servers, load, benchmarks and fault injection. Not part of the deployed program.
+        // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
         lab.c("CClockShift"),
-        // The same work in plain C, to compare with.
-        lab.c("CFloors", links: ["crypto", "expat"], dependencies: ["CRabbitMQ", "CPostgres"]),
         lab.library("FleetStack", ["CLinux", "SystemThreads"]),
         lab.library(
-            "LoadGenerators",
-            hummingbird + [
-                "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
-                "BrowserPool",
-                "DevTools", "NetworkClient", "ProcessRunner",
-                "RootedFiles", "FleetModel", "SystemThreads", "CFloors", log,
-            ]),
+            "FleetLab",
+            process + hummingbird + ["FleetCommands", "FleetConfiguration", "FleetStack", arguments]),
         lab.library(
             "FleetChaos",
             [
@@ -391,7 +386,7 @@ let package = Package(
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
-        lab.tests("LoadGeneratorsTests", ["LoadGenerators", "CurlClient", "TestSupport", log, lifecycle]),
+        lab.tests("FleetLabTests", ["FleetLab", "CurlClient", "TestSupport", log, lifecycle]),
         lab.tests("FleetChaosTests", ["FleetChaos", "FleetModel", "FleetStack", "SystemThreads", "TestSupport"]),
 
         // MARK: Programs
@@ -408,14 +403,12 @@ let package = Package(
             ]),
         // What is deployed.
         programs.executable("gaia", ["FleetCommands", "FleetModel", arguments], linkerSettings: deployed),
-        // Demo, benchmarks, fault injection and private servers.
+        // Demo, fault injection and private servers.
         programs.executable(
             "gaia-lab",
             process + [
                 "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
-                "LoadGenerators", "APISubsystem", "BrowserSubsystem", "BrowserPool", "NetworkSubsystem",
-                "NetworkClient", "FleetWeb", "GatewayFeature", "UsabilityFeature", "GAIAFleetClient",
-                "ProcessSubsystem", "CurlClient", "CFloors", "AddressPolicy", "RootedFiles", "DevTools", arguments,
+                "FleetLab", "APISubsystem", "FleetWeb", "UsabilityFeature", "CurlClient", arguments,
             ], linkerSettings: deployed),
         // A service as a user would write it: it has only the public API.
         programs.executable(
@@ -439,6 +432,16 @@ let package = Package(
             "FleetTestKit",
             process + ["FleetWorker", "FleetDispatcher", "FleetStack", "SystemThreads", "TestSupport"]),
         support.support("CProfilerSignals"),
+        // Loads for the subsystems, and the same work in plain C to compare with. The benchmarks use them too.
+        support.support(
+            "LoadGenerators",
+            [
+                "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
+                "NetworkClient", "RootedFiles", "FleetModel", "SystemThreads", "CFloors",
+            ]),
+        .target(
+            name: "CFloors", path: "Tests/Support/CFloors",
+            linkerSettings: [.linkedLibrary("crypto"), .linkedLibrary("expat")]),
         // Writes files, to be killed or to have its memory measured.
         support.program("file-work", in: "FileWorkService", ["LoadGenerators", "RootedFiles"]),
         // Programs that misbehave.

@@ -1,6 +1,7 @@
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
@@ -9,7 +10,7 @@ import Foundation
 import PostgresClient
 import UsabilityFeature
 
-/// Private servers, a dispatcher, a worker, `gaia web` and a teacher: for the classroom demo and its benchmark.
+/// Private servers, a dispatcher, a worker, `gaia web` and a teacher: for the classroom demo.
 struct ClassroomFleet: Sendable {
     static let teacher = "teacher"
 
@@ -68,12 +69,4 @@ struct ClassroomFleet: Sendable {
             throw ProcessFailure(.workFailed, "\(name) ended unexpectedly: \(log.suffix(1_000))")
         }
     }
-}
-
-/// Runs `cleanup` also if `body` throws.
-func withCleanup<Value>(_ body: () async throws -> Value, cleanup: () async throws -> Void) async throws -> Value {
-    let result: Result<Value, any Error>
-    do { result = .success(try await body()) } catch { result = .failure(error) }
-    try await cleanup()
-    return try result.get()
 }

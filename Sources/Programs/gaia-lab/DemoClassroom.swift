@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetCommands
+import FleetLab
 import FleetModel
 import Foundation
 import PostgresClient

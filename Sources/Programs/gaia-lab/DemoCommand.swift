@@ -3,12 +3,12 @@ import ArgumentParser
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
 import FleetWeb
 import Foundation
-import LoadGenerators
 import Synchronization
 
 /// `./gaia demo`
@@ -116,37 +116,4 @@ final class StageTimes: Sendable {
         }
         Terminal.error("  \(Terminal.seconds(took).padding(toLength: 8, withPad: " ", startingAt: 0))\(name)")
     }
-}
-
-/// Runs `body` in a task that SIGINT and SIGTERM cancel, so that it can clean up. A second signal ends the process.
-func endingOnSignal<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) async throws -> Value {
-    let task = Task { try await body() }
-    do {
-        return try await onSignal("Stopping. Send the signal again to quit at once.") {
-            task.cancel()
-        } during: {
-            try await task.value
-        }
-    } catch is CancellationError {
-        throw ProcessFailure(.workFailed, "stopped by a signal before the end")
-    }
-}
-
-/// Calls `action` at the first SIGINT or SIGTERM that comes during `body`; the next ends the process.
-func onSignal<Value>(
-    _ words: PrintableText, _ action: @escaping @Sendable () -> Void, during body: () async throws -> Value
-) async rethrows -> Value {
-    let sources = [SIGINT, SIGTERM].map { number in
-        signal(number, SIG_IGN)
-        let source = DispatchSource.makeSignalSource(signal: number)
-        source.setEventHandler {
-            Terminal.error(words)
-            for number in [SIGINT, SIGTERM] { signal(number, SIG_DFL) }
-            action()
-        }
-        source.resume()
-        return source
-    }
-    defer { for source in sources { source.cancel() } }
-    return try await body()
 }

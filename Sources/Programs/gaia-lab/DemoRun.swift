@@ -4,11 +4,11 @@ import CurlClient
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
 import Foundation
-import LoadGenerators
 import Synchronization
 
 /// The steps of the demo: publish jobs, kill a worker, wait for the results, and check the numbers.

@@ -2,15 +2,15 @@ import ArgumentParser
 import FleetCommands
 import FleetModel
 
-/// The program to try, measure and test the fleet. It is not deployed.
+/// The program to try and test the fleet. It is not deployed.
 @main
 struct GaiaLab: Program {
     static let configuration = CommandConfiguration(
         commandName: "gaia-lab",
-        abstract: "Private servers, a demo, benchmarks and fault injection for GAIA Fleet.",
+        abstract: "Private servers, a demo and fault injection for GAIA Fleet.",
         discussion: FleetCommands.exitStatuses,
         version: FleetModel.version,
         subcommands: [
-            DemoCommand.self, DevelopCommand.self, StackCommand.self, BenchCommand.self, ChaosCommand.self,
+            DemoCommand.self, DevelopCommand.self, StackCommand.self, ChaosCommand.self,
         ])
 }

@@ -79,7 +79,7 @@ struct WrongInputTests {
         (["profile", "cpu", "127.0.0.1:1", "--seconds", "0"], usage, "--seconds"),
         (["profile", "memory", "127.0.0.1:1", "--output", "/nowhere/x"], usage, "/nowhere/x"),
         (["profile", "growth", "127.0.0.1:1", "--minutes", "nan"], usage, "--minutes"),
-        (["bench", "throughput", "--jobs", "9223372036854775807"], usage, "counts"),
+        (["chaos", "run", "--jobs", "9223372036854775807"], usage, "counts"),
         (["chaos", "run", "--only", "nonsense"], usage, "nonsense"),
         (["chaos", "soak", "--minutes", "9223372036854775807"], usage, "counts"),
         (["demo", "--timeout=-1"], usage, "--timeout"),

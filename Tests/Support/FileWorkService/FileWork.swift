@@ -10,15 +10,11 @@ struct FileWork {
         let arguments = Array(CommandLine.arguments.dropFirst())
         switch arguments.first {
         case "half" where arguments.count == 4: try writeHalf(arguments[1], arguments[2], token: arguments[3])
-        case "large" where arguments.count == 3:
-            print(try await FileLoad.large(bytes: Int(arguments[2]) ?? 0, in: arguments[1]).text)
         case "weigh" where arguments.count == 3:
             let figures = try await FileLoad.large(bytes: Int(arguments[2]) ?? 0, in: arguments[1])
             print(figures.residentBytesPeak - figures.residentBytesBefore, figures.residentBytesPeak)
-        case "mixed" where arguments.count == 3:
-            print(try await FileLoad.mixed(operations: Int(arguments[2]) ?? 0, in: arguments[1]).text)
         default:
-            print("half ROOT NAME TOKEN | large DIRECTORY BYTES | weigh DIRECTORY BYTES | mixed DIRECTORY OPERATIONS")
+            print("half ROOT NAME TOKEN | weigh DIRECTORY BYTES")
             exit(64)
         }
     }

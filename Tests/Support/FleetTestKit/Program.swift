@@ -13,7 +13,7 @@ package enum Program {
 
     /// The program that has this command.
     package static func having(_ command: String?) throws -> String {
-        try ["bench", "chaos", "demo", "stack"].contains(command) ? lab : gaia
+        try ["chaos", "demo", "stack"].contains(command) ? lab : gaia
     }
 
     /// An executable of this package.

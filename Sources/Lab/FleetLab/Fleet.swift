@@ -15,28 +15,28 @@ extension StackError: ExitStatusError {
 }
 
 /// The programs of one build, which are in one directory.
-enum Programs {
-    static func path(_ name: String) throws -> String {
+package enum Programs {
+    package static func path(_ name: String) throws -> String {
         let own = try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe")
         let path = "\(own.lastIndex(of: "/").map { own[..<$0] } ?? "")/\(name)"
         guard FileManager.default.isExecutableFile(atPath: path) else {
             throw ProcessFailure(
-                .unavailable, "\(path) does not exist; start this program with ./gaia, which builds both")
+                .unavailable, "\(path) does not exist; start this program with ./gaia, which builds it")
         }
         return path
     }
 }
 
 /// Worker and dispatcher processes for the demo and the benchmarks.
-final class Fleet: Sendable {
+package final class Fleet: Sendable {
     private let running = Mutex<[String: ChildProcess]>([:])
     private let environment: [String: String]
-    let logs: String
+    package let logs: String
 
     /// - Parameters:
     ///   - environment: where broker and database are, and settings for the processes.
     ///   - logs: the directory for their logs.
-    init(environment: [String: String], logs: String) throws {
+    package init(environment: [String: String], logs: String) throws {
         // Settings in the caller's environment must not change the results.
         var clean = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("GAIA_") }
         clean.merge(environment) { $1 }
@@ -46,18 +46,18 @@ final class Fleet: Sendable {
     }
 
     /// The settings of its processes.
-    func configuration() throws -> FleetConfiguration {
+    package func configuration() throws -> FleetConfiguration {
         try FleetConfiguration(environment: environment.merging(["GAIA_LOG_LEVEL": "warning"]) { $1 })
     }
 
     private var processes: [String: ChildProcess] { running.withLock { $0 } }
 
-    func logFile(of name: String) -> String { "\(logs)/\(name).log" }
+    package func logFile(of name: String) -> String { "\(logs)/\(name).log" }
 
-    /// - Parameter command: a command of `gaia` or `gaia-lab`, with a space before its subcommand.
-    func start(_ command: String, name: String) throws {
+    /// - Parameter command: a command of the program, with a space before its subcommand.
+    package func start(_ command: String, name: String, program: String = "gaia") throws {
         let process = try ChildProcess.start(
-            executable: try Programs.path(command.hasPrefix("bench") ? "gaia-lab" : "gaia"),
+            executable: try Programs.path(program),
             arguments: command.split(separator: " ").map(String.init) + ["--name", name],
             environment: environment,
             output: .file(logFile(of: name)))
@@ -65,7 +65,7 @@ final class Fleet: Sendable {
     }
 
     /// Starts `gaia web` under the name `web`, and returns the host and port on which it listens.
-    func startWeb() async throws -> String {
+    package func startWeb() async throws -> String {
         let said = "http listens on "
         try start("web", name: "web")
         try await awaitOutput(of: ["web"], containing: said)
@@ -74,10 +74,10 @@ final class Fleet: Sendable {
     }
 
     /// Sends SIGKILL, so the process cannot clean up.
-    func kill(_ name: String) throws { try processes[name]?.signal(SIGKILL) }
+    package func kill(_ name: String) throws { try processes[name]?.signal(SIGKILL) }
 
     /// Sends SIGKILL and waits until the process has ended.
-    func killAndWait(_ name: String) async throws {
+    package func killAndWait(_ name: String) async throws {
         guard let process = running.withLock({ $0.removeValue(forKey: name) }) else {
             throw ProcessFailure(.internalError, "there is no process \(name)")
         }
@@ -86,7 +86,9 @@ final class Fleet: Sendable {
     }
 
     /// Waits until the log of each process contains `text`.
-    func awaitOutput(of names: [String], containing text: String, within limit: Duration = .seconds(60)) async throws {
+    package func awaitOutput(of names: [String], containing text: String, within limit: Duration = .seconds(60))
+        async throws
+    {
         let deadline = ContinuousClock.now + limit
         for name in names {
             while try !String(contentsOfFile: logFile(of: name), encoding: .utf8).contains(text) {
@@ -100,12 +102,12 @@ final class Fleet: Sendable {
     }
 
     /// The name of a process that ended unexpectedly, if there is one.
-    func ended(except expected: Set<String> = []) -> String? {
+    package func ended(except expected: Set<String> = []) -> String? {
         processes.first { !expected.contains($0.key) && !$0.value.isRunning }?.key
     }
 
     /// Sends SIGTERM to the named processes, or to all, and waits until they have ended.
-    func stop(_ names: [String]? = nil) async throws {
+    package func stop(_ names: [String]? = nil) async throws {
         let all = running.withLock { running in
             (names ?? Array(running.keys)).compactMap { running.removeValue(forKey: $0) }
         }
@@ -115,14 +117,14 @@ final class Fleet: Sendable {
         }
     }
 
-    func processID(of name: String) -> pid_t? { processes[name]?.processID }
+    package func processID(of name: String) -> pid_t? { processes[name]?.processID }
 
     /// Resident memory of a process in bytes.
-    func residentBytes(of name: String) -> Int? {
+    package func residentBytes(of name: String) -> Int? {
         processes[name].flatMap { $0.isRunning ? Self.residentBytes(ofProcess: $0.processID) : nil }
     }
 
-    static func residentBytes(ofProcess id: pid_t) -> Int? {
+    package static func residentBytes(ofProcess id: pid_t) -> Int? {
         guard let text = try? String(contentsOfFile: "/proc/\(id)/status", encoding: .utf8),
             let line = text.split(separator: "\n").first(where: { $0.hasPrefix("VmRSS:") }),
             let kilobytes = Int(line.split(separator: " ").dropFirst().first.map(String.init) ?? "")
@@ -131,11 +133,11 @@ final class Fleet: Sendable {
     }
 
     /// Processor time that a process has used, in user and kernel mode.
-    func processorSeconds(of name: String) -> Double? {
+    package func processorSeconds(of name: String) -> Double? {
         processes[name].flatMap { $0.isRunning ? Self.processorSeconds(ofProcess: $0.processID) : nil }
     }
 
-    static func processorSeconds(ofProcess id: pid_t) -> Double? {
+    package static func processorSeconds(ofProcess id: pid_t) -> Double? {
         guard let text = try? String(contentsOfFile: "/proc/\(id)/stat", encoding: .utf8),
             // The fields after the program's name, which can contain spaces.
             let rest = text.split(separator: ")").last?.split(separator: " "), rest.count > 12,
@@ -145,7 +147,7 @@ final class Fleet: Sendable {
     }
 
     /// Waits until this many workers are live and a dispatcher leads.
-    func awaitReady(_ store: FleetStore, workers: Int, within limit: Duration) async throws {
+    package func awaitReady(_ store: FleetStore, workers: Int, within limit: Duration) async throws {
         let deadline = ContinuousClock.now + limit
         while true {
             let live = try await store.workers().filter { $0.state == "live" }.count
@@ -159,4 +161,33 @@ final class Fleet: Sendable {
             try await Task.sleep(for: .milliseconds(50))
         }
     }
+}
+
+/// Runs `body` with private servers, which are removed when it ends.
+///
+/// - Parameters:
+///   - management: whether the broker runs its management plugin, whose statistics slow it down.
+///   - databasePrefix: where PostgreSQL is installed, if not in /usr.
+///   - settings: more settings for the processes of the fleet.
+package func withBenchStack<Value>(
+    management: Bool = false, databasePrefix: String? = nil, settings: [String: String] = [:],
+    _ body: (FleetConfiguration, Fleet, Stack) async throws -> Value
+) async throws -> Value {
+    let directory = "\(Stack.defaultDirectory())-bench-\(ProcessInfo.processInfo.processIdentifier)"
+    Progress.shared.show("starting RabbitMQ and PostgreSQL …")
+    var options = Stack.Options(directory: directory, management: management)
+    options.databasePrefix = databasePrefix
+    let stack = try await Stack.up(options)
+    let result: Result<Value, any Error>
+    do {
+        let environment = stack.environment.merging(settings) { $1 }
+        let loaded = try FleetConfiguration(environment: environment.merging(["GAIA_LOG_LEVEL": "warning"]) { $1 })
+        let fleet = try Fleet(environment: environment, logs: "\(stack.directory)/logs")
+        result = .success(try await body(loaded, fleet, stack))
+    } catch {
+        result = .failure(error)
+    }
+    try await stack.down(remove: true)
+    Progress.shared.clear()
+    return try result.get()
 }

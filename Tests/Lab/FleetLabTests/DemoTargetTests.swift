@@ -1,6 +1,6 @@
 import CurlClient
+import FleetLab
 import Foundation
-import LoadGenerators
 import Logging
 import ServiceLifecycle
 import TestSupport

@@ -254,63 +254,6 @@ struct RoundsOptions: ParsableArguments {
     }
 }
 
-/// Runs `body` with private servers, which are removed when it ends.
-///
-/// - Parameters:
-///   - management: whether the broker runs its management plugin, whose statistics slow it down.
-///   - databasePrefix: where PostgreSQL is installed, if not in /usr.
-///   - settings: more settings for the processes of the fleet.
-func withBenchStack<Value>(
-    management: Bool = false, databasePrefix: String? = nil, settings: [String: String] = [:],
-    _ body: (FleetConfiguration, Fleet, Stack) async throws -> Value
-) async throws -> Value {
-    let directory = "\(Stack.defaultDirectory())-bench-\(ProcessInfo.processInfo.processIdentifier)"
-    Progress.shared.show("starting RabbitMQ and PostgreSQL …")
-    var options = Stack.Options(directory: directory, management: management)
-    options.databasePrefix = databasePrefix
-    let stack = try await Stack.up(options)
-    let result: Result<Value, any Error>
-    do {
-        let environment = stack.environment.merging(settings) { $1 }
-        let loaded = try FleetConfiguration(environment: environment.merging(["GAIA_LOG_LEVEL": "warning"]) { $1 })
-        let fleet = try Fleet(environment: environment, logs: "\(stack.directory)/logs")
-        result = .success(try await body(loaded, fleet, stack))
-    } catch {
-        result = .failure(error)
-    }
-    try await stack.down(remove: true)
-    Progress.shared.clear()
-    return try result.get()
-}
-
-/// Percentiles of measured times, in milliseconds.
-struct Spread: Encodable, Sendable {
-    let rounds: Int
-    let fastest, p50, p95, p99, slowest: Double
-
-    init(_ times: [Duration]) {
-        let sorted = times.map { $0.inSeconds * 1_000 }.sorted()
-        func percentile(_ part: Double) -> Double {
-            sorted.isEmpty ? 0 : sorted[min(sorted.count - 1, Int((Double(sorted.count) * part).rounded(.up)) - 1)]
-        }
-        rounds = sorted.count
-        (fastest, slowest) = (sorted.first ?? 0, sorted.last ?? 0)
-        (p50, p95, p99) = (percentile(0.5), percentile(0.95), percentile(0.99))
-    }
-
-    private var cells: [String] {
-        ["\(rounds)"] + [fastest, p50, p95, p99, slowest].map { String(format: $0 < 20 ? "%.1f ms" : "%.0f ms", $0) }
-    }
-    private static let head = ["rounds", "fastest", "p50", "p95", "p99", "slowest"]
-
-    var text: PrintableText { Terminal.table(Self.head, [cells]) }
-
-    /// A table with one row for each.
-    static func table(_ spreads: [(name: String, spread: Spread)]) -> PrintableText {
-        Terminal.table(["measurement"] + head, spreads.map { [$0.name] + $0.spread.cells })
-    }
-}
-
 extension FleetStore {
     /// Reads a job again and again until the condition holds.
     fileprivate func poll(

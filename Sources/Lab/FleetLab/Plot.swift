@@ -4,15 +4,19 @@ import FleetStack
 import Foundation
 
 /// A plot of curves over time, drawn by gnuplot.
-struct Plot {
-    struct Curve {
+package struct Plot: Sendable {
+    package struct Curve: Sendable {
         let name: String
         let points: [(x: Double, y: Double)]
+
+        package init(name: String, points: [(x: Double, y: Double)]) { (self.name, self.points) = (name, points) }
     }
 
-    struct Panel {
+    package struct Panel: Sendable {
         let title: String
         let curves: [Curve]
+
+        package init(title: String, curves: [Curve]) { (self.title, self.curves) = (title, curves) }
     }
 
     let title: String
@@ -20,10 +24,14 @@ struct Plot {
     let axis: String
     let panels: [Panel]
 
+    package init(title: String, axis: String, panels: [Panel]) {
+        (self.title, self.axis, self.panels) = (title, axis, panels)
+    }
+
     /// Checks that a plot can be written. Call it before a long measurement.
     ///
     /// - Throws: ``ProcessFailure`` if gnuplot is not installed, or the file cannot be written.
-    static func prepare(_ path: String) throws {
+    package static func prepare(_ path: String) throws {
         try requireWritable(path)
         do { _ = try ChildProcess.located("gnuplot") } catch {
             throw ProcessFailure(
@@ -32,7 +40,7 @@ struct Plot {
     }
 
     /// Writes the panels, one below the other, to a PNG file.
-    func write(to path: String) async throws {
+    package func write(to path: String) async throws {
         let directory = FileManager.default.temporaryDirectory.appendingPathComponent("gaia-plot-\(UUID().uuidString)")
         try FileManager.default.createDirectory(at: directory, withIntermediateDirectories: true)
         defer { try? FileManager.default.removeItem(at: directory) }

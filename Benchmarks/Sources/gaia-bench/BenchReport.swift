@@ -78,16 +78,6 @@ struct BenchOutput: ParsableArguments {
     }
 }
 
-/// Checks that counts are positive, and small enough that products of them do not overflow.
-///
-/// - Parameter optional: a count that can be 0.
-func checkCounts(_ counts: Int..., orZero optional: Int = 0) throws {
-    let most = 1_000_000_000
-    guard counts.allSatisfy({ (1...most).contains($0) }), (0...most).contains(optional) else {
-        throw ValidationError("counts must be from 1 to \(Terminal.grouped(most))")
-    }
-}
-
 /// The median. For an even number of values it is the mean of the two in the middle.
 func median(_ values: [Double]) -> Double {
     let sorted = values.sorted()

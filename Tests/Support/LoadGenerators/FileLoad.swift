@@ -8,20 +8,15 @@ import RootedFiles
 /// Measures the speed and memory of file jobs, compared with the same system calls in plain C. Handlers run as in a worker, but
 /// without a queue.
 ///
-/// ```
-///  FileLoad.large(bytes:in:)       one file of a gigabyte: copied, hashed, parsed; peak of resident memory
-///  FileLoad.mixed(operations:in:)  many small operations at once
-/// ```
-///
 /// The peak is that of the whole process. To measure only the subsystem, run `large` in a new process.
 package enum FileLoad {
     /// A file subsystem with one root directory.
-    struct Bench: Sendable {
-        let subsystem: FileSubsystem
-        let directory: String
+    package struct Bench: Sendable {
+        package let subsystem: FileSubsystem
+        package let directory: String
         private let definitions: [String: JobDefinition]
 
-        init(_ directory: String, _ settings: FileSettings) throws {
+        package init(_ directory: String, _ settings: FileSettings) throws {
             var settings = settings
             settings.roots = [try FileRoot(name: "bench", directory: directory)]
             self.directory = directory
@@ -30,7 +25,7 @@ package enum FileLoad {
         }
 
         /// Reads a job's payload and runs it.
-        func run<Parameters: JobParameters>(_ parameters: Parameters, key: String) async throws {
+        package func run<Parameters: JobParameters>(_ parameters: Parameters, key: String) async throws {
             guard let definition = definitions[Parameters.type.name] else {
                 preconditionFailure("the subsystem has no type \(Parameters.type)")
             }
@@ -42,7 +37,7 @@ package enum FileLoad {
     }
 
     /// Runs `body` with a new directory in `parent`, which is removed afterwards.
-    static func withDirectory<Value>(
+    package static func withDirectory<Value>(
         in parent: String, _ body: (String) async throws -> Value
     ) async throws -> Value {
         let directory = "\(parent)/gaia-files-\(ProcessInfo.processInfo.processIdentifier)"
@@ -53,7 +48,7 @@ package enum FileLoad {
         return try result.get()
     }
 
-    static func seconds(_ body: () async throws -> Void) async rethrows -> Double {
+    package static func seconds(_ body: () async throws -> Void) async rethrows -> Double {
         let begin = ContinuousClock.now
         try await body()
         return (ContinuousClock.now - begin) / .seconds(1)
@@ -62,7 +57,7 @@ package enum FileLoad {
     /// Converts the result of a function in C to seconds.
     ///
     /// - Throws: if the function failed.
-    static func seconds(floor nanoseconds: Int64) throws -> Double {
+    package static func seconds(floor nanoseconds: Int64) throws -> Double {
         guard nanoseconds >= 0 else {
             throw FileError(.system, "floor", "the C loop failed: \(String(cString: strerror(errno)))")
         }

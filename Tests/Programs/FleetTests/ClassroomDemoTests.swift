@@ -1,0 +1,19 @@
+import FleetStack
+import FleetTestKit
+import Foundation
+import TestSupport
+import Testing
+
+@Suite("Classroom demo", .timeLimit(.minutes(30)))
+struct ClassroomDemoTests {
+    @Test("The classroom demo prints a link and an alert, and cleans up after Ctrl-C")
+    func classroomDemo() async throws {
+        let demo = try Program.start(Program.lab, ["demo", "classroom", "--seconds", "200"])
+        let hasAlert = try await demo.awaitOutput(containing: "Maya is ", within: testTimeout)
+        try demo.signal(SIGINT)
+        let status = await demo.exitStatus(within: testTimeout)
+        #expect(hasAlert && status == .exited(0), "\(demo.capturedOutput)")
+        #expect(demo.capturedOutput.contains("/#token="))
+        #expect(!FileManager.default.fileExists(atPath: "\(Stack.defaultDirectory())-bench-\(demo.processID)"))
+    }
+}
