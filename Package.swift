@@ -77,6 +77,13 @@ struct Group {
     }
 }
 
+/// A service as a user would write it: it has only the public API.
+func usersService(_ name: String, at path: String) -> Target {
+    .executableTarget(
+        name: name, dependencies: ["GAIAFleet"], path: path, packageAccess: false, swiftSettings: strict,
+        linkerSettings: fastLinker)
+}
+
 let api = Group(name: "API")
 let drivers = Group(name: "Drivers")
 let engine = Group(name: "Engine")
@@ -126,10 +133,11 @@ let package = Package(
         .library(name: "Internals", targets: ["FleetLab", "FleetChaos", "LoadGenerators"]),
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
-        .library(name: "GAIAFleet", targets: ["FleetWorker", "FleetModel", "FleetConfiguration"]),
-        .library(name: "GAIAFleetClient", targets: ["GAIAFleetClient", "FleetModel"]),
-        .library(name: "GAIAFleetMonitoring", targets: ["GAIAFleetMonitoring", "FleetObservability"]),
+        .library(name: "GAIAFleet", targets: ["GAIAFleet"]),
+        .library(name: "GAIAFleetClient", targets: ["GAIAFleetClient"]),
         .library(name: "GAIAFleetTesting", targets: ["GAIAFleetTesting"]),
+        .library(name: "GAIAFleetMonitoring", targets: ["GAIAFleetMonitoring"]),
+        .library(name: "GAIAFleetSubsystems", targets: ["GAIAFleetSubsystems"]),
     ],
     dependencies: [
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.0"),
@@ -150,23 +158,30 @@ let package = Package(
 
         // MARK: API: what users import.
 
+        api.library("GAIAFleet", ["GAIAFleetClient", "FleetConfiguration", "FleetWorker"]),
         api.library(
             "GAIAFleetMonitoring",
-            ["FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker", log, lifecycle]),
+            [
+                "GAIAFleet", "FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker",
+                metrics, log, lifecycle,
+            ]),
         api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
         api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
         api.library(
             "GAIAFleetSubsystems",
             [
-                "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem", "BrowserSubsystem", "FileSubsystem",
+                "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
+                "BrowserSubsystem", "FileSubsystem",
                 "NetworkSubsystem", "ProcessSubsystem", "BrowserPool", "NetworkClient", "RootedFiles",
             ]),
 
+        api.tests("GAIAFleetTests", ["GAIAFleetSubsystems", "FleetStore", "FleetTestKit", "TestSupport"]),
         api.tests(
             "GAIAFleetClientTests",
             ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
         api.tests(
-            "GAIAFleetTestingTests", ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
+            "GAIAFleetTestingTests",
+            ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
 
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
@@ -218,14 +233,17 @@ let package = Package(
 
         engine.library("FleetModel", ["DurationText"]),
         engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
-        engine.library("FleetBroker", ["FleetModel", "FleetObservability", "AMQPClient", log]),
+        engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
+        // Separate, so that a client builds without metrics and tracing.
+        engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
             "FleetStore", ["FleetModel", "FleetObservability", "PostgresClient", coreMetrics, log],
             texts: ["SQL", "Migrations"]),
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
-            "FleetWorker", process + ["FleetCoordination", "FleetObservability", coreMetrics, tracing]),
-        engine.library("FleetDispatcher", process + ["FleetObservability", coreMetrics, tracing]),
+            "FleetWorker",
+            process + ["FleetCoordination", "FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
+        engine.library("FleetDispatcher", process + ["FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
         web.library(
             "FleetHTTP",
             hummingbird + [
@@ -235,7 +253,8 @@ let package = Package(
         web.library(
             "FleetWeb",
             process + hummingbird + webSockets + [
-                "FleetHTTP", "FleetDispatcher", "FleetObservability", "FleetWorker", "CurlClient", "Digests",
+                "FleetHTTP", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability", "FleetWorker", "CurlClient",
+                "Digests",
                 "AddressPolicy", coreMetrics, deque, tracing, .product(name: "HummingbirdCore", package: "hummingbird"),
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ],
@@ -410,9 +429,7 @@ let package = Package(
                 "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
                 "FleetLab", "APISubsystem", "FleetWeb", "UsabilityFeature", "CurlClient", arguments,
             ], linkerSettings: deployed),
-        // A service as a user would write it: it has only the public API.
-        programs.executable(
-            "example-service", in: "ExampleService", ["FleetWorker", "FleetModel", "FleetConfiguration"]),
+        usersService("example-service", at: "Sources/Programs/ExampleService"),
 
         // The programs from outside, with real servers.
         programs.tests(
@@ -452,7 +469,7 @@ let package = Package(
         support.program(
             "locking-service", in: "LockingService", process + ["FleetWorker", "FleetConfiguration"]),
         // Two releases of a service, for a rolling deploy.
-        support.program("rolling-service", in: "RollingService", ["FleetWorker", "FleetModel", "FleetConfiguration"]),
+        usersService("rolling-service", at: "Tests/Support/RollingService"),
     ]
 )
 

@@ -1,10 +1,8 @@
 import AMQPClient
-import FleetModel
-import Logging
-import ServiceLifecycle
+@_exported import FleetModel
+@_exported import Logging
+@_exported import ServiceLifecycle
 
-/// # FleetClient
-///
 /// Sends jobs and waits for their results. It needs the broker, but no database.
 ///
 /// ```swift
@@ -20,13 +18,13 @@ import ServiceLifecycle
 /// ```
 ///
 /// Use one client for the whole process. Run it as a service, or with ``withConnection(isolation:_:)``. It reconnects by itself.
-package struct FleetClient: Service {
+public struct FleetClient: Service {
     private let transport: any JobTransport
     private let name: String
     private let middleware: [any JobMiddleware]
 
-    /// The most jobs in one call of `send`.
-    package static let jobsMax = EnqueueRequest.jobsMax
+    /// The most jobs in one call of `send`: 10,000.
+    public static let jobsMax = EnqueueRequest.jobsMax
 
     /// - Parameters:
     ///   - configuration: the broker. Its `connectionName` is stored with each job, as the producer.
@@ -41,10 +39,16 @@ package struct FleetClient: Service {
             name: configuration.connectionName, middleware: middleware)
     }
 
-    /// The same with a URL such as `amqp://user:password@localhost:5672/gaia`.
+    /// Creates a client. It connects when it runs.
     ///
-    /// - Parameter name: the producer's name in the ledger and in RabbitMQ's management UI.
-    package init(
+    /// - Parameters:
+    ///   - url: the broker, such as `amqp://user:password@localhost:5672/gaia`.
+    ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
+    ///   - middleware: called around each `send`.
+    ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
+    ///   - logger: gets the client's log lines.
+    /// - Throws: if the URL is not valid.
+    public init(
         url: String, name: String = "gaia client", middleware: [any JobMiddleware] = [],
         timeout: Duration = .seconds(30), logger: Logger = Logger(label: "gaia.client")
     ) throws {
@@ -59,13 +63,13 @@ package struct FleetClient: Service {
 
     /// Keeps the client connected until a graceful shutdown, or until the task is cancelled. Call it once.
     ///
-    /// - Throws: an `AMQPError` that a retry cannot fix, such as a wrong password.
-    package func run() async throws {
+    /// - Throws: an error of the broker that a retry cannot fix, such as a wrong password.
+    public func run() async throws {
         try await cancelWhenGracefulShutdown { try await transport.run() }
     }
 
     /// Keeps the client connected while `body` runs. You cannot use the client afterwards.
-    package func withConnection<Value: Sendable>(
+    public func withConnection<Value: Sendable>(
         isolation: isolated (any Actor)? = #isolation, _ body: (FleetClient) async throws -> Value
     ) async throws -> Value {
         try await transport.use { try await body(self) }
@@ -74,10 +78,10 @@ package struct FleetClient: Service {
     /// Sends a job, and returns when the fleet has stored it. If you do not need the result, ignore the handle.
     ///
     /// - Parameter key: the idempotency key. If you send the same job again, it runs once, and both handles get its result.
-    /// - Throws: ``FleetClientError``, an `AMQPError` that ended the client, or the error of a middleware. After any error you can
+    /// - Throws: ``FleetClientError``, the error that ended the client, or the error of a middleware. After any error you can
     ///   safely send the job again with the same key.
     @discardableResult
-    package func send<Parameters: JobParameters>(
+    public func send<Parameters: JobParameters>(
         _ parameters: Parameters, key: String, options: JobOptions = JobOptions()
     ) async throws -> JobHandle<Parameters> {
         try await send([(parameters, key)], options: options)[0]
@@ -90,7 +94,7 @@ package struct FleetClient: Service {
     ///
     /// - Returns: a handle for each job, in the same order.
     @discardableResult
-    package func send<Parameters: JobParameters>(
+    public func send<Parameters: JobParameters>(
         _ jobs: [(parameters: Parameters, key: String)], options: JobOptions = JobOptions()
     ) async throws -> [JobHandle<Parameters>] {
         guard jobs.count <= Self.jobsMax else {
@@ -111,7 +115,7 @@ package struct FleetClient: Service {
     /// call it at each start: the same schedule changes nothing. It needs a running dispatcher.
     ///
     /// - Throws: like ``send(_:key:options:)``. The options `delay` and `after` are invalid here.
-    package func schedule<Parameters: JobParameters>(
+    public func schedule<Parameters: JobParameters>(
         _ parameters: Parameters, name: String, cron: CronRequest, options: JobOptions = JobOptions()
     ) async throws {
         let unsent = try options.job(parameters, key: name, producer: self.name)

@@ -1,16 +1,16 @@
 import FleetModel
 
 /// A job that was sent. The client keeps its result for as long as you keep the handle, so you can wait late, and more than once.
-package struct JobHandle<Parameters: JobParameters>: Sendable {
+public struct JobHandle<Parameters: JobParameters>: Sendable {
     /// Subsystem and key, as `gaia job show` takes them.
-    package let identity: JobIdentity
+    public let identity: JobIdentity
     let result: PendingResult
 
     /// Waits until the job has ended, and returns its output as JSON. A timeout or a cancelled task ends only the wait, not the job.
     ///
     /// - Throws: ``FleetClientError`` if the job did not succeed or the time is over; `CancellationError`.
     @discardableResult
-    package func output(within limit: Duration) async throws -> RawJSON {
+    public func output(within limit: Duration) async throws -> RawJSON {
         guard let body = try await result(limit) else { throw FleetClientError.timedOut(identity) }
         return try ResultMessage(body, of: identity).output
     }
@@ -18,7 +18,7 @@ package struct JobHandle<Parameters: JobParameters>: Sendable {
 
 extension JobHandle where Parameters: JobWithOutput {
     /// The same as ``output(within:)``, but it decodes the output.
-    package func value(within limit: Duration) async throws -> Parameters.Output {
+    public func value(within limit: Duration) async throws -> Parameters.Output {
         try ResultMessage.decode(try await output(within: limit), of: identity)
     }
 }
@@ -28,7 +28,7 @@ extension Array {
     ///
     /// - Parameter limit: for all jobs together.
     /// - Throws: the error of the first job in the list that has no output. You can still ask each handle.
-    package func values<Parameters: JobWithOutput>(within limit: Duration) async throws -> [Parameters.Output]
+    public func values<Parameters: JobWithOutput>(within limit: Duration) async throws -> [Parameters.Output]
     where Element == JobHandle<Parameters> {
         let began = ContinuousClock.now
         var values: [Parameters.Output] = []
@@ -38,7 +38,7 @@ extension Array {
 }
 
 /// Why a job was not sent, or has no output. The description says what to do.
-package enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertible {
+public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertible {
     /// A job's parameters, key or options are not valid. Nothing was sent.
     case invalid(String)
     /// The fleet has not confirmed these jobs, for these reasons. It has the other jobs of the call.
@@ -55,7 +55,8 @@ package enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertib
     /// The result arrived, but it cannot be decoded.
     case unreadable(JobIdentity, String)
 
-    package var description: String {
+    /// What went wrong, for people.
+    public var description: String {
         switch self {
         case .invalid(let text), .unavailable(let text): text
         case .notSent(let reasons):

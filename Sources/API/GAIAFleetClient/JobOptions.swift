@@ -1,23 +1,24 @@
 import FleetModel
 
 /// When and how a job runs. What is nil is left to the job's type.
-package struct JobOptions: Sendable, Equatable {
+public struct JobOptions: Sendable, Equatable {
     /// How long to wait before the job runs. A delay needs a running dispatcher.
-    package var delay: Duration?
+    public var delay: Duration?
     /// How long the job may take in total, from its first claim.
-    package var deadline: Duration?
+    public var deadline: Duration?
     /// The maximum number of attempts, from 1 to 1,000.
-    package var attemptsMax: Int?
+    public var attemptsMax: Int?
     /// The pauses between attempts.
-    package var backoff: Backoff?
+    public var backoff: Backoff?
     /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
-    package var isUrgent: Bool
+    public var isUrgent: Bool
     /// The user, lesson or classroom that the job is for.
-    package var subject: String?
+    public var subject: String?
     /// The jobs that it waits for, such as `["api/order-17"]`. This needs a running dispatcher.
-    package var after: [Upstream]
+    public var after: [Upstream]
 
-    package init(
+    /// Creates options. They are checked when the job is sent.
+    public init(
         delay: Duration? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil, backoff: Backoff? = nil,
         isUrgent: Bool = false, subject: String? = nil, after: [Upstream] = []
     ) {

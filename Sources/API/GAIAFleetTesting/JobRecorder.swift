@@ -12,28 +12,30 @@ import Synchronization
 ///
 /// Keys work as in the fleet. A repeat is not recorded again, and gets the result of the first job. A different job with the same key
 /// is not recorded either, and its result is the rejection `conflict`.
-package struct JobRecorder: Sendable {
+public struct JobRecorder: Sendable {
     /// It checks jobs and calls middleware like any other client. You do not have to run it.
-    package let client: FleetClient
+    public let client: FleetClient
     private let transport: RecordingTransport
 
+    /// Creates a recorder that has no jobs yet.
+    ///
     /// - Parameters:
     ///   - runner: runs a job when your code first waits for its result, after the jobs in its `after`. The time limit of that wait and
     ///     the job's delay are ignored. If the job would be blocked or stay waiting, the wait ends at once with `timedOut`.
     ///   - middleware: the same as for your real client.
-    package init(runner: JobRunner = JobRunner([]), middleware: [any JobMiddleware] = []) {
+    public init(runner: JobRunner = JobRunner([]), middleware: [any JobMiddleware] = []) {
         transport = RecordingTransport(runner)
         client = FleetClient(transport: transport, name: "test", middleware: middleware)
     }
 
     /// The jobs that the fleet would run, in the order in which they were sent, with their keys, options and delays.
-    package var jobs: [JobDocument] { transport.jobs }
+    public var jobs: [JobDocument] { transport.jobs }
 
     /// The schedules, sorted by name. They create no jobs here.
-    package var schedules: [JobDocument] { transport.schedules }
+    public var schedules: [JobDocument] { transport.schedules }
 
     /// The parameters of the jobs of one type, decoded as a worker decodes them.
-    package func parameters<Parameters: JobParameters>(of _: Parameters.Type) throws -> [Parameters] {
+    public func parameters<Parameters: JobParameters>(of _: Parameters.Type) throws -> [Parameters] {
         try jobs.filter { $0.job.type == Parameters.type }.map {
             try PayloadCoding.decode(Parameters.self, from: $0.job.payload)
         }

@@ -1,10 +1,8 @@
 import FleetModel
-import GAIAFleetClient
+@_exported import GAIAFleetClient
 import Synchronization
 
-/// # FleetTesting
-///
-/// Tests for jobs and for code that sends them, without a broker or a database. It works with any test framework.
+/// Runs jobs in tests, without a broker or a database. It works with any test framework.
 ///
 /// ```
 ///  your code ──▶ FleetClient ──▶ JobRecorder ──▶ JobRunner ──▶ your handler
@@ -18,18 +16,20 @@ import Synchronization
 /// let run = try await JobRunner([greet]).run(Greet(name: "Ada"))
 /// #expect(try run.value.text == "Hello, Ada!")
 /// ```
-package struct JobRunner: Sendable {
+public struct JobRunner: Sendable {
     private let definitions: [JobDefinition]
     private let timeout: Duration?
     private let locks: any JobLocks
     private let limits: any JobLimits
 
+    /// Creates a runner for these handlers.
+    ///
     /// - Parameters:
     ///   - definitions: the same as for your worker, with their middleware.
     ///   - timeout: replaces the timeout of all types. Handlers run in real time, so use it to test a timeout without waiting.
     ///   - locks: the locks that handlers take.
     ///   - limits: the limits that handlers use. The default limits nothing.
-    package init(
+    public init(
         _ definitions: [JobDefinition], timeout: Duration? = nil, locks: any JobLocks = InMemoryLocks(),
         limits: any JobLimits = InMemoryLimits()
     ) {
@@ -40,7 +40,7 @@ package struct JobRunner: Sendable {
     ///
     /// - Parameter upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`.
-    package func run<Parameters: JobParameters>(
+    public func run<Parameters: JobParameters>(
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
         upstream: [UpstreamResult] = []
     ) async throws -> JobRun<Parameters> {
@@ -140,29 +140,29 @@ package struct JobRunner: Sendable {
 }
 
 /// What happened to a job in a ``JobRunner``.
-package struct JobRun<Parameters: JobParameters>: Sendable {
+public struct JobRun<Parameters: JobParameters>: Sendable {
     /// The final state.
-    package let state: JobState
+    public let state: JobState
     /// What the worker's rules decided after each call of the handler, in order.
-    package let attempts: [Settlement]
+    public let attempts: [Settlement]
     /// All progress that the handler reported.
-    package let progress: [JobProgress]
+    public let progress: [JobProgress]
     /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
-    package let enqueued: [EnqueuedJob]
+    public let enqueued: [EnqueuedJob]
     let result: JobResult
 
     /// The error that ended the job; nil if it succeeded.
-    package var failure: JobFailure? { attempts.last?.failure }
+    public var failure: JobFailure? { attempts.last?.failure }
 
     /// The output as JSON. Throws the `FleetClientError` that a client would get if the job did not succeed.
-    package var output: RawJSON {
+    public var output: RawJSON {
         get throws { try ResultMessage(result.document, of: result.identity).output }
     }
 }
 
 extension JobRun where Parameters: JobWithOutput {
     /// The output, decoded as a client decodes it.
-    package var value: Parameters.Output {
+    public var value: Parameters.Output {
         get throws { try ResultMessage.decode(try output, of: result.identity) }
     }
 }

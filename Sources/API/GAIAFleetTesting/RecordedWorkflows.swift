@@ -2,17 +2,18 @@ import FleetModel
 import Synchronization
 
 /// A job that a handler has enqueued with `context.enqueue`.
-package struct EnqueuedJob: Sendable, Equatable {
-    package let job: Job
+public struct EnqueuedJob: Sendable, Equatable {
+    /// The type, key, payload and options.
+    public let job: Job
     /// The jobs that it waits for.
-    package let after: [Upstream]
+    public let after: [Upstream]
     /// The job that waits for it, as `SUBSYSTEM/KEY`.
-    package let before: String?
+    public let before: String?
     /// Whether any end of it is enough for the job in ``before``.
-    package let always: Bool
+    public let always: Bool
 
     /// Its parameters, decoded as a worker decodes them.
-    package func parameters<Parameters: JobParameters>(as type: Parameters.Type) throws -> Parameters {
+    public func parameters<Parameters: JobParameters>(as type: Parameters.Type) throws -> Parameters {
         try PayloadCoding.decode(type, from: job.payload)
     }
 }
@@ -21,13 +22,13 @@ extension UpstreamResult {
     /// An upstream job that has succeeded with this output.
     ///
     /// - Parameter job: `SUBSYSTEM/KEY`.
-    package static func succeeded(_ job: String, output: some Encodable) throws -> UpstreamResult {
+    public static func succeeded(_ job: String, output: some Encodable) throws -> UpstreamResult {
         try UpstreamResult(
             job: Upstream.identity(job), state: .succeeded, output: RawJSON(PayloadCoding.encode(output)))
     }
 
     /// An upstream job that has ended in another way. A handler sees such jobs only with `always`.
-    package static func failed(_ job: String, state: JobState = .discarded) throws -> UpstreamResult {
+    public static func failed(_ job: String, state: JobState = .discarded) throws -> UpstreamResult {
         UpstreamResult(job: try Upstream.identity(job), state: state, output: nil)
     }
 }

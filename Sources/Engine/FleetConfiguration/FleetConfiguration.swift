@@ -2,20 +2,20 @@ import FleetModel
 import FleetWorker
 import FoundationEssentials
 
-/// # FleetConfiguration
+/// The settings of a process, from a YAML file and from environment variables.
 ///
-/// Reads the settings of a process from a YAML file and from environment variables. Environment variables take precedence. Each
+/// Environment variables take precedence. Each
 /// part of the fleet declares its settings once, as a `SettingGroup`. Errors name the key, where it was set, and which values are
 /// valid.
 ///
 /// ```
 ///  gaia.yaml ──┐
-///              ├──▶ values by key ─▶ FleetConfiguration, APISettings, … ──▶ WorkerConfiguration ──▶ Worker
+///              ├──▶ values by key ─▶ FleetConfiguration, your own groups ──▶ Worker
 ///  GAIA_… ─────┘      unknown key, invalid value: ConfigurationError
 /// ```
 ///
 /// ``FleetService/run(_:groups:_:)`` runs your own service with the same settings as `gaia`.
-package struct FleetConfiguration: SettingGroup {
+public struct FleetConfiguration: SettingGroup {
     package var amqpURL: String?
     package var amqpPasswordFile: String?
     package var managementURL: String?
@@ -24,8 +24,9 @@ package struct FleetConfiguration: SettingGroup {
     package var databasePoolSize = 4
     /// If nil, host name and process id.
     package var workerName: String?
-    /// If empty, all subsystems that the worker has handlers for.
-    package var workerSubsystems: [String] = []
+    /// The setting `worker.subsystems`; empty if it is not set. A ``Worker`` runs all handlers that you pass to it, so use this to
+    /// choose them.
+    public var workerSubsystems: [String] = []
     package var adminListen: String?
     package var adminToken: String?
     package var adminTokenFile: String?
@@ -42,12 +43,17 @@ package struct FleetConfiguration: SettingGroup {
     package private(set) var shared = SharedSettings()
 
     private var values = SettingValues(knowing: [])
+    /// What the settings were read from.
+    private var source:
+        (file: (name: String, text: String)?, environment: [String: String], groups: [any SettingGroup.Type]) = (
+            nil, [:], []
+        )
 
     /// Creates a configuration with the default of every setting.
-    package init() {}
+    public init() {}
 
     /// Probable mistakes that have no effect, such as misspelt variables. Log them at the start.
-    package var warnings: [String] { values.warnings }
+    public var warnings: [String] { values.warnings }
 
     /// Reads settings from a file and from the environment.
     ///
@@ -56,7 +62,7 @@ package struct FleetConfiguration: SettingGroup {
     ///   - environment: the environment variables. An unknown variable that begins with `GAIA_` is not an error, because other
     ///     programs can set it, or it can belong to a newer release. It is reported in ``warnings``.
     ///   - groups: more settings, which you can read with ``settings(_:)``.
-    package init(
+    public init(
         file: (name: String, text: String)? = nil, environment: [String: String], groups: [any SettingGroup.Type] = []
     ) throws(ConfigurationError) {
         var values = SettingValues(knowing: Self.ownGroups + groups)
@@ -65,10 +71,17 @@ package struct FleetConfiguration: SettingGroup {
         try values.apply(to: &self)
         try values.apply(to: &shared)
         self.values = values
+        source = (file, environment, groups)
+    }
+
+    /// Reads the same file and variables again, with more groups.
+    package func adding(_ groups: [any SettingGroup.Type]) throws(ConfigurationError) -> FleetConfiguration {
+        let added = groups.filter { group in !source.groups.contains { $0 == group } }
+        return try FleetConfiguration(file: source.file, environment: source.environment, groups: source.groups + added)
     }
 
     /// Reads settings from the environment of this process, and from the file that `GAIA_CONFIG` names, if it is set.
-    package static func load(
+    public static func load(
         _ environment: [String: String] = ProcessInfo.processInfo.environment, groups: [any SettingGroup.Type] = []
     ) throws(ConfigurationError) -> FleetConfiguration {
         guard let path = environment[SettingValues.fileVariable], !path.isEmpty else {
@@ -85,7 +98,7 @@ package struct FleetConfiguration: SettingGroup {
     /// The settings of one group. The group must have been passed to the initialiser.
     ///
     /// - Throws: ``ConfigurationError`` for the first invalid value.
-    package func settings<Group: SettingGroup>(_: Group.Type) throws(ConfigurationError) -> Group {
+    public func settings<Group: SettingGroup>(_: Group.Type) throws(ConfigurationError) -> Group {
         var group = Group()
         try values.apply(to: &group)
         return group
@@ -104,7 +117,8 @@ package struct FleetConfiguration: SettingGroup {
         SettingValues.descriptions(ownGroups + groups)
     }
 
-    package static let sections = [
+    /// The comments of the sections in the settings file.
+    public static let sections = [
         "amqp": "RabbitMQ.",
         "management": "RabbitMQ's management API, used by gaia doctor and gaia top.",
         "database": "PostgreSQL.",
@@ -112,7 +126,8 @@ package struct FleetConfiguration: SettingGroup {
         "trace": "Sends traces to a collector, as OTLP over HTTP (docs/monitoring.md).",
     ]
 
-    package static let settings: [Setting<FleetConfiguration>] = [
+    /// The settings for servers, logs, monitoring and traces.
+    public static let settings: [Setting<FleetConfiguration>] = [
         .text(
             "amqp.url", \.amqpURL, example: "amqp://user@localhost:5672/",
             "The broker's address. Separate several hosts with commas. Do not write the password here: use GAIA_AMQP_URL or "
@@ -174,13 +189,18 @@ package struct FleetConfiguration: SettingGroup {
 }
 
 /// A setting is missing or invalid. The description names it, says where it was set, and how to fix it.
-package struct ConfigurationError: Error, Sendable, Equatable, CustomStringConvertible {
-    package let description: String
+public struct ConfigurationError: Error, Sendable, Equatable, CustomStringConvertible {
+    /// What went wrong, for people.
+    public let description: String
+    /// Creates an error that ends the process with status 78.
+    ///
     /// - Parameter description: can contain foreign text. Control characters are escaped.
-    package init(_ description: String) { self.description = PrintableText.escaped(description) }
+    public init(_ description: String) { self.description = PrintableText.escaped(description) }
 
+    /// Creates an error about one setting.
+    ///
     /// - Parameter key: the setting. The message also names its environment variable.
-    package init(_ key: String, _ problem: String) {
+    public init(_ key: String, _ problem: String) {
         self.init("\(key) (\(SettingDescription.variable(of: key))): \(problem)")
     }
 }

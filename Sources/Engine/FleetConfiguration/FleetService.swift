@@ -9,7 +9,7 @@ import PostgresClient
 import ServiceLifecycle
 
 /// Runs your own service with the same settings as `gaia`.
-package enum FleetService {
+public enum FleetService {
     /// Reads the settings and runs your services until the process gets SIGTERM or SIGINT. Then it shuts them down gracefully and
     /// exits with status 0.
     ///
@@ -20,7 +20,7 @@ package enum FleetService {
     ///   - name: the name of the process in its log.
     ///   - groups: your own settings. They can be in the same file.
     ///   - services: creates the services to run. They are shut down in reverse order.
-    package static func run(
+    public static func run(
         _ name: String, groups: [any SettingGroup.Type] = [],
         _ services: @Sendable (FleetConfiguration, Logger) async throws -> [any Service]
     ) async -> Never {
@@ -45,7 +45,7 @@ extension FleetConfiguration {
     /// A logger that writes to standard error, with the configured level and format.
     ///
     /// - Parameter label: the member `logger` of JSON log lines.
-    package func logger(_ label: String) -> Logger {
+    public func logger(_ label: String) -> Logger {
         let format: FleetLogHandler.Format = logFormat == .json ? .json : .text
         var logger = Logger(label: label) { FleetLogHandler($0, format) }
         logger.logLevel = Logger.Level(rawValue: logLevel.rawValue) ?? .info

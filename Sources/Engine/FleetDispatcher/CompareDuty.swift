@@ -1,4 +1,5 @@
 import FleetBroker
+import FleetBrokerHealth
 import FleetModel
 import FleetStore
 import Logging

@@ -1,6 +1,7 @@
 import AMQPClient
 import CoreMetrics
 import FleetBroker
+import FleetBrokerHealth
 import FleetModel
 import FleetStore
 import Logging

@@ -1,4 +1,4 @@
-// How the end of a handler becomes an outcome. The worker and the `JobRunner` of FleetTesting both use these rules.
+// How the end of a handler becomes an outcome. The worker and the `JobRunner` of GAIAFleetTesting both use these rules.
 
 /// Why a handler is cancelled.
 package enum Interruption: Sendable, Equatable {

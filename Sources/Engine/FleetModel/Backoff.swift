@@ -10,7 +10,7 @@
 /// | `schedule 1s 30s 5m` | 1 s, 30 s, then 5 min each time |
 ///
 /// A time is a whole number and a unit: `ms`, `s`, `m`, `h` or `d`.
-package enum Backoff: Sendable, Equatable {
+public enum Backoff: Sendable, Equatable {
     /// A random time from 0 to `base · 2^(attempt-1)`, at most `cap`.
     case exponentialFullJitter(base: Duration, cap: Duration)
     /// `step · attempt`, at most `cap`.
@@ -66,7 +66,8 @@ extension Backoff: CustomStringConvertible {
         }
     }
 
-    package var description: String {
+    /// The backoff as text, such as `fixed 5s`.
+    public var description: String {
         switch self {
         case .exponentialFullJitter(let base, let cap): "exponential \(Self.text(base)) \(Self.text(cap))"
         case .linear(let step, let cap): "linear \(Self.text(step)) \(Self.text(cap))"

@@ -23,8 +23,9 @@ package enum CanonicalJSON {
 }
 
 /// Bytes are not valid JSON, or not accepted by the fleet. The description says why.
-package struct InvalidJSON: Error, Sendable, Equatable, CustomStringConvertible {
-    package let description: String
+public struct InvalidJSON: Error, Sendable, Equatable, CustomStringConvertible {
+    /// What went wrong, for people.
+    public let description: String
     init(_ description: String) { self.description = description }
 }
 

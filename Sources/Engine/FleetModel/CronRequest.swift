@@ -5,14 +5,15 @@
 /// ```
 ///
 /// `every` is required and has a ``CronExpression``. The default `zone` is UTC; the example shows the other defaults.
-package struct CronRequest: Sendable, Equatable {
-    package let expression: CronExpression
+public struct CronRequest: Sendable, Equatable {
+    /// The minutes at which the schedule is due, in local time.
+    public let expression: CronExpression
     /// A time zone that the database knows. It is checked when the schedule is stored.
-    package let zone: String
+    public let zone: String
     /// What to do about missed runs.
-    package let catchUp: CronCatchUp
+    public let catchUp: CronCatchUp
     /// What to do while an earlier run has not ended.
-    package let overlap: CronOverlap
+    public let overlap: CronOverlap
 
     /// The longest name of a schedule. It is limited because the keys of the schedule's jobs contain it.
     package static let nameBytesMax = 100
@@ -21,7 +22,8 @@ package struct CronRequest: Sendable, Equatable {
     /// The longest cron expression.
     package static let expressionBytesMax = 500
 
-    package init(
+    /// Describes when a schedule is due. The zone is a name such as `Europe/Berlin`.
+    public init(
         expression: CronExpression, zone: String = "UTC", catchUp: CronCatchUp = .last, overlap: CronOverlap = .allow
     ) {
         self.expression = expression
@@ -67,7 +69,7 @@ package struct CronRequest: Sendable, Equatable {
 }
 
 /// What a tick does while an earlier job of its schedule has not reached a final state.
-package enum CronOverlap: String, Sendable, CaseIterable {
+public enum CronOverlap: String, Sendable, CaseIterable {
     /// It creates its job anyway.
     case allow
     /// It is skipped.
@@ -77,7 +79,7 @@ package enum CronOverlap: String, Sendable, CaseIterable {
 }
 
 /// What to do about runs that were missed while no dispatcher was running, or while the schedule was paused.
-package enum CronCatchUp: String, Sendable, CaseIterable {
+public enum CronCatchUp: String, Sendable, CaseIterable {
     /// Skip them.
     case skip
     /// Run the last one.

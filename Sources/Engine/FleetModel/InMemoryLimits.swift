@@ -1,13 +1,14 @@
 import Synchronization
 
 /// Limits for tests of handlers. They work without a fleet. Names that are not configured are not limited.
-package final class InMemoryLimits: JobLimits {
+public final class InMemoryLimits: JobLimits {
     /// A rate in units per second, and the burst that is allowed.
-    package struct Rate: Sendable {
+    public struct Rate: Sendable {
         package var perSecond: Double
         package var burst: Double
 
-        package init(perSecond: Double, burst: Double) {
+        /// Creates a rate of `perSecond` units per second, of which `burst` can be taken at once.
+        public init(perSecond: Double, burst: Double) {
             self.perSecond = perSecond
             self.burst = burst
         }
@@ -25,10 +26,12 @@ package final class InMemoryLimits: JobLimits {
     /// How often a waiting task checks for a free permit.
     private static let pollInterval: Duration = .milliseconds(5)
 
+    /// Creates limits that nobody has used yet.
+    ///
     /// - Parameters:
     ///   - rates: rate limits by name.
     ///   - concurrency: concurrency limits by name.
-    package init(rates: [String: Rate] = [:], concurrency: [String: Int] = [:]) {
+    public init(rates: [String: Rate] = [:], concurrency: [String: Int] = [:]) {
         let now = ContinuousClock.now
         state = Mutex(
             State(
@@ -37,17 +40,18 @@ package final class InMemoryLimits: JobLimits {
     }
 
     /// How many units were used of each name, limited or not.
-    package var spent: [String: Int] { state.withLock { $0.spent } }
+    public var spent: [String: Int] { state.withLock { $0.spent } }
 
     /// The closed names, and how long each stays closed.
-    package var closed: [String: Duration] {
+    public var closed: [String: Duration] {
         state.withLock { state in
             let now = ContinuousClock.now
             return state.closed.filter { $0.value > now }.mapValues { $0 - now }
         }
     }
 
-    package func spend(_ units: Int, of name: String, within limit: Duration) async throws {
+    /// Takes units of a rate, and waits for them in real time.
+    public func spend(_ units: Int, of name: String, within limit: Duration) async throws {
         try await wait(for: name, within: limit) { state, now in
             if let pause = state.buckets[name]?.take(Double(units), now: now) { return pause }
             state.spent[name, default: 0] += units
@@ -55,7 +59,8 @@ package final class InMemoryLimits: JobLimits {
         }
     }
 
-    package func enter(_ name: String, within limit: Duration) async throws -> LimitPermit {
+    /// Takes a permit, and waits for it in real time.
+    public func enter(_ name: String, within limit: Duration) async throws -> LimitPermit {
         let number = Mutex<Int64>(0)
         try await wait(for: name, within: limit) { state, _ in
             if let free = state.free[name] {
@@ -69,13 +74,15 @@ package final class InMemoryLimits: JobLimits {
         return LimitPermit(name: name, number: number.withLock { $0 })
     }
 
-    package func leave(_ permit: LimitPermit) {
+    /// Returns a permit.
+    public func leave(_ permit: LimitPermit) {
         state.withLock { state in
             if let free = state.free[permit.name] { state.free[permit.name] = free + 1 }
         }
     }
 
-    package func close(_ name: String, for pause: Duration) {
+    /// Closes a limit for the pause, but at most for a day.
+    public func close(_ name: String, for pause: Duration) {
         let until = ContinuousClock.now + min(pause, LimitBound.closeMax)
         state.withLock { $0.closed[name] = max($0.closed[name] ?? until, until) }
     }

@@ -2,13 +2,18 @@
 /// languages can check their payloads.
 ///
 /// It supports only the keywords that job types need.
-package indirect enum JSONSchema: Sendable, Equatable {
+public indirect enum JSONSchema: Sendable, Equatable {
+    /// A string. If `values` is not empty, it must be one of them.
     case string(description: String? = nil, format: String? = nil, values: [String] = [], lengthMax: Int? = nil)
+    /// A whole number. The bounds are inclusive.
     case integer(description: String? = nil, min: Int? = nil, max: Int? = nil)
+    /// Any number. The bounds are inclusive.
     case number(description: String? = nil, min: Double? = nil, max: Double? = nil)
+    /// True or false.
     case boolean(description: String? = nil)
     /// Any JSON value.
     case any(description: String? = nil)
+    /// An array whose elements all have the same schema.
     case array(of: JSONSchema, description: String? = nil)
     /// An object with any member names, whose values all have the same schema.
     case map(of: JSONSchema, description: String? = nil)
@@ -20,14 +25,14 @@ package indirect enum JSONSchema: Sendable, Equatable {
     /// - Parameters:
     ///   - required: the names of members that must be present.
     ///   - additional: whether other members are allowed.
-    package static func object(
+    public static func object(
         _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
     ) -> JSONSchema {
         .members(members, required: required, additional: additional, description: description)
     }
 
     /// A `Date`: a string with an RFC 3339 time.
-    package static func time(description: String? = nil) -> JSONSchema {
+    public static func time(description: String? = nil) -> JSONSchema {
         .string(description: description, format: "date-time")
     }
 
@@ -39,7 +44,7 @@ package indirect enum JSONSchema: Sendable, Equatable {
     }
 
     /// The schemas of a worker's job types, as a file for `gaia types check`. It has the format of `gaia types --json`.
-    package static func catalog(of definitions: [JobDefinition]) -> String {
+    public static func catalog(of definitions: [JobDefinition]) -> String {
         var types: [String: JSONValue] = [:]
         for job in definitions {
             types[job.type.name] = job.schema.root(title: job.type.name, summary: job.summary, output: job.outputSchema)
@@ -48,7 +53,7 @@ package indirect enum JSONSchema: Sendable, Equatable {
     }
 
     /// The same file for a producer, which has the parameters but no handlers.
-    package static func catalog(sending parameters: [any JobParameters.Type]) -> String {
+    public static func catalog(sending parameters: [any JobParameters.Type]) -> String {
         var types: [String: JSONValue] = [:]
         for job in parameters {
             types[job.type.name] = job.schema.root(title: job.type.name, summary: "", output: job.outputSchema)

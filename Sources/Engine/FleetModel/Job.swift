@@ -1,30 +1,31 @@
 /// A job to publish: its type, idempotency key, payload and options.
-package struct Job: Sendable, Equatable {
-    package var type: JobType
+public struct Job: Sendable, Equatable {
+    /// The job's type, whose first part chooses the queue.
+    public var type: JobType
     /// The idempotency key. A second job with the same key in the same subsystem is a repeat of the first: it gets the same
     /// result and runs nothing.
-    package var key: String
+    public var key: String
     /// The parameters, as JSON text in UTF-8.
-    package var payload: [UInt8]
+    public var payload: [UInt8]
     /// A queue that gets a copy of the result. The result is always published to the exchange `gaia.results`.
-    package var replyTo: String?
+    public var replyTo: String?
     /// Copied into the result. If nil, the result has the key instead.
-    package var correlationID: String?
+    public var correlationID: String?
     /// The user, lesson or classroom that the job is for. Events name it.
-    package var subject: String?
+    public var subject: String?
     /// The W3C trace context of the caller.
-    package var traceparent: String?
+    public var traceparent: String?
     /// How long the job may take in total, including all retries. The time runs from the first claim. Nil means no limit.
     /// The type's timeout still applies to each attempt.
-    package var deadline: Duration?
+    public var deadline: Duration?
     /// The maximum number of attempts. If nil, the type's retry policy decides.
-    package var attemptsMax: Int?
+    public var attemptsMax: Int?
     /// The pauses between attempts. If nil, the type's retry policy decides.
-    package var backoff: Backoff?
+    public var backoff: Backoff?
     /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
-    package var isUrgent = false
+    public var isUrgent = false
     /// The name of the program that publishes the job.
-    package var producer: String?
+    public var producer: String?
 
     package init(
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
@@ -48,7 +49,7 @@ package struct Job: Sendable, Equatable {
     /// Creates a job from typed parameters.
     ///
     /// - Throws: `EncodingError` if the parameters cannot be written as JSON.
-    package init<Parameters: JobParameters>(
+    public init<Parameters: JobParameters>(
         _ parameters: Parameters, key: String, replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil
     ) throws {
@@ -58,7 +59,7 @@ package struct Job: Sendable, Equatable {
     }
 
     /// Subsystem and key. They identify the job in the whole fleet.
-    package var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
+    public var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
 }
 
 /// The final result of a job, as published in a result message.

@@ -22,7 +22,7 @@ import FoundationEssentials
 /// | dictionary with keys of type `String` or `Int` | object | `.map(of:)` |
 ///
 /// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
-package protocol JobParameters: Codable, Sendable {
+public protocol JobParameters: Codable, Sendable {
     /// The job type's name in messages, such as `hello.greet.v1`. Increase the version when old payloads can no longer be
     /// decoded.
     static var type: JobType { get }
@@ -40,39 +40,47 @@ package protocol JobParameters: Codable, Sendable {
 }
 
 extension JobParameters {
-    package static var schema: JSONSchema { .object([:]) }
-    package static var outputSchema: JSONSchema { .any() }
-    package func validate() throws(InvalidParameters) {}
-    package var isRepeatable: Bool { true }
+    /// Allows any object.
+    public static var schema: JSONSchema { .object([:]) }
+    /// Allows any value.
+    public static var outputSchema: JSONSchema { .any() }
+    /// Accepts all parameters.
+    public func validate() throws(InvalidParameters) {}
+    /// Always true.
+    public var isRepeatable: Bool { true }
 }
 
 /// The payload of a job is not valid. The message is dead-lettered and the handler does not run.
-package struct InvalidParameters: Error, Sendable, CustomStringConvertible {
-    package let description: String
-    package init(_ description: String) { self.description = description }
+public struct InvalidParameters: Error, Sendable, CustomStringConvertible {
+    /// What went wrong, for people.
+    public let description: String
+    /// Creates the error with a text that tells the producer what to correct.
+    public init(_ description: String) { self.description = description }
 }
 
 /// The job that a handler runs, and what the fleet offers the handler: progress reports, locks and limits.
-package struct JobContext: Sendable {
+public struct JobContext: Sendable {
     /// The context of the current handler, also in its child tasks. Nil outside of handlers. Log lines use it to name their job.
-    @TaskLocal package static var current: JobContext?
+    @TaskLocal public static var current: JobContext?
 
-    package let type: JobType
-    package let key: String
+    /// The type of the job.
+    public let type: JobType
+    /// The idempotency key that the producer chose.
+    public let key: String
     /// The number of this attempt, starting at 1.
-    package let attempt: Int
+    public let attempt: Int
     /// The fencing token, which rises with every claim of this job. Pass it to systems that can reject writes with an older
     /// token.
-    package let token: Int64
+    public let token: Int64
     /// The user, lesson or classroom that the job is for, if the producer named one.
-    package let subject: String?
+    public let subject: String?
     /// The W3C trace context to pass on to services that the handler calls. If the worker sends traces, it names the worker's
     /// span; otherwise it is the producer's.
-    package let traceparent: String?
+    public let traceparent: String?
     /// Used by ``withLock(_:within:isolation:_:)``.
     let locks: any JobLocks
     /// Rate and concurrency limits that the whole fleet shares.
-    package let limits: any JobLimits
+    public let limits: any JobLimits
     /// Used by ``enqueue(_:after:before:always:)`` and ``upstream(_:)``.
     let workflows: (any JobWorkflows)?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
@@ -82,23 +90,23 @@ package struct JobContext: Sendable {
     private let confirm: @Sendable () async throws -> Void
 
     /// The job's key, which is the same in all attempts. Pass it to services that accept an idempotency key.
-    package var idempotencyKey: String { key }
+    public var idempotencyKey: String { key }
 
     /// Reports progress. You can call this as often as you like: about once a second, the latest report is stored in the ledger
     /// and published as an event. A report can be lost if the worker dies.
     ///
     /// - Parameters:
     ///   - fraction: from 0 to 1; other values are clamped.
-    ///   - note: a text for people, cut to ``JobProgress/noteCharactersMax`` characters.
-    package func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
+    ///   - note: a text for people, cut to 200 characters.
+    public func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
 
     /// Checks in the ledger that this attempt still owns the job. Call it right before an effect that cannot be fenced by
     /// ``token``, such as renaming a finished file.
     ///
     /// - Throws: ``ClaimLost`` if another worker owns the job, or if the ledger does not answer.
-    package func confirmClaim() async throws { try await confirm() }
+    public func confirmClaim() async throws { try await confirm() }
 
-    /// Creates a context. Workers do this for you; do it yourself to test a handler.
+    /// Creates a context. Users test their handlers with a `JobRunner`, which does this.
     ///
     /// - Parameters:
     ///   - locks: the source of locks. The default works without a fleet.
@@ -128,22 +136,23 @@ package struct JobContext: Sendable {
 }
 
 /// This attempt may no longer own the job: another worker does, or the ledger did not answer.
-package struct ClaimLost: Error, Sendable, Equatable, CustomStringConvertible {
-    package let description: String
+public struct ClaimLost: Error, Sendable, Equatable, CustomStringConvertible {
+    /// What went wrong, for people.
+    public let description: String
     package init(_ description: String) { self.description = description }
 
     /// The failure to record if a handler throws this error. The job is retried after a second and uses no attempt.
-    package var failure: JobFailure {
+    public var failure: JobFailure {
         JobFailure(.throttled(retryAfter: .seconds(1)), code: "claim.lost", message: description)
     }
 }
 
 /// The progress of a running job, as reported by its handler.
-package struct JobProgress: Sendable, Equatable {
+public struct JobProgress: Sendable, Equatable {
     /// From 0 to 1.
-    package let fraction: Double
+    public let fraction: Double
     /// A text for people.
-    package let note: String?
+    public let note: String?
 
     /// The longest note, in Unicode code points.
     package static let noteCharactersMax = 200
@@ -182,7 +191,7 @@ package struct JobProgress: Sendable, Equatable {
 ///
 /// **Errors.** Throw a ``JobFailure`` to choose between a retry and a permanent failure, or a ``JobSnooze`` to run later without
 /// using an attempt. After any other error, a repeatable job is retried.
-package struct JobDefinition: Sendable {
+public struct JobDefinition: Sendable {
     /// A job whose payload has been decoded and checked. Call it to run the handler.
     package struct Prepared: Sendable {
         /// Whether the job may run again after it was interrupted.
@@ -202,23 +211,24 @@ package struct JobDefinition: Sendable {
         }
     }
 
-    package private(set) var type: JobType
+    /// The type of the jobs that the handler runs.
+    public private(set) var type: JobType
     /// Describes the payload.
-    package let schema: JSONSchema
+    public let schema: JSONSchema
     /// Describes the output.
-    package let outputSchema: JSONSchema
+    public let outputSchema: JSONSchema
     /// When and how often failed attempts are retried.
-    package let retry: RetryPolicy
+    public let retry: RetryPolicy
     /// How long one attempt may take. Then its task is cancelled.
-    package let timeout: Duration
+    public let timeout: Duration
     /// Whether jobs may run again after they were interrupted. ``JobParameters/isRepeatable`` can forbid it for single jobs.
-    package let isRepeatable: Bool
+    public let isRepeatable: Bool
     /// One sentence that `gaia types` shows.
-    package let summary: String
+    public let summary: String
     private var decode: @Sendable ([UInt8]) throws(InvalidParameters) -> Prepared
 
     /// The default ``timeout``: five minutes.
-    package static let timeoutDefault: Duration = .seconds(300)
+    public static let timeoutDefault: Duration = .seconds(300)
 
     /// Defines a job whose handler returns a value. The value is encoded as JSON, stored in the ledger and published.
     ///
@@ -229,7 +239,7 @@ package struct JobDefinition: Sendable {
     ///   - timeout: how long one attempt may take.
     ///   - isRepeatable: whether a job may run again after it was interrupted.
     ///   - run: the handler.
-    package init<Parameters: JobParameters, Output: Encodable & Sendable>(
+    public init<Parameters: JobParameters, Output: Encodable & Sendable>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Output
@@ -242,7 +252,7 @@ package struct JobDefinition: Sendable {
     }
 
     /// Defines a job whose handler returns nothing. The output is `null`.
-    package init<Parameters: JobParameters>(
+    public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
@@ -276,7 +286,7 @@ package struct JobDefinition: Sendable {
     }
 
     /// The same handler for another job type, for example if version 2 has the same parameters as version 1.
-    package func renamed(_ type: JobType) -> JobDefinition {
+    public func renamed(_ type: JobType) -> JobDefinition {
         var definition = self
         definition.type = type
         return definition
@@ -284,7 +294,7 @@ package struct JobDefinition: Sendable {
 
     /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the
     /// outermost.
-    package func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
+    public func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
         var definition = self
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)

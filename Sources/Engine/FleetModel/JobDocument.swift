@@ -10,16 +10,17 @@
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
 /// with this type, payload and options. A schedule cannot have `delay_ms` or `after`.
-package struct JobDocument: Sendable, Equatable {
-    package let job: Job
+public struct JobDocument: Sendable, Equatable {
+    /// The type, key and options.
+    public let job: Job
     /// The payload as the text of ``RawJSON``.
-    package let payload: String
+    public let payload: String
     /// How long to wait before the job runs. Nil means no delay.
-    package let delay: Duration?
+    public let delay: Duration?
     /// When the schedule is due. Nil for a single job.
-    package let cron: CronRequest?
+    public let cron: CronRequest?
     /// The jobs that it waits for.
-    package let after: [Upstream]
+    public let after: [Upstream]
 
     /// The longest delay: ten years. A longer one is probably a mistake in the unit.
     package static let delayMax: Duration = .seconds(10 * 365 * 86_400)

@@ -5,9 +5,9 @@
 ///     throw JobFailure(.permanent, code: "user.unknown", message: "there is no user \(id)")
 /// }
 /// ```
-package struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
+public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     /// Decides what happens to the job next.
-    package enum Kind: Sendable, Equatable {
+    public enum Kind: Sendable, Equatable {
         /// The next attempt may succeed. The job is retried after the backoff of its retry policy.
         case transient
         /// A server asked to slow down. The job is retried after this pause and uses no attempt.
@@ -28,28 +28,30 @@ package struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
         }
     }
 
-    package let kind: Kind
+    /// Whether and when the job is retried.
+    public let kind: Kind
     /// A short, stable code to group failures by, such as `api.503` or `timeout`.
-    package let code: String
+    public let code: String
     /// What happened, for people. It is stored and published, so it must not contain secrets.
-    package let message: String
+    public let message: String
 
     /// The longest message, in Unicode code points. Longer ones are cut.
     package static let messageCharactersMax = 2_000
     /// The longest code, in the same way.
     package static let codeCharactersMax = 200
 
-    /// Code and message are cut if they are too long, and NUL becomes U+FFFD. An empty code becomes `error`.
-    package init(_ kind: Kind, code: String, message: String) {
+    /// The code is cut to 200 characters and the message to 2,000, and NUL becomes U+FFFD. An empty code becomes `error`.
+    public init(_ kind: Kind, code: String, message: String) {
         self.kind = kind
         self.code = code.isEmpty ? "error" : code.repaired(lengthMax: Self.codeCharactersMax)
         self.message = message.repaired(lengthMax: Self.messageCharactersMax)
     }
 
-    package var description: String { "\(code): \(message)" }
+    /// What went wrong, for people.
+    public var description: String { "\(code): \(message)" }
 
     /// Converts any error. Errors of locks, limits, claims and workflows keep their meaning; unknown errors are transient.
-    package init(_ error: any Error) {
+    public init(_ error: any Error) {
         switch error {
         case let failure as JobFailure: self = failure
         case let error as LockError: self = error.failure

@@ -5,7 +5,7 @@
 /// nothing.
 ///
 /// In tests, use ``InMemoryLimits``.
-package protocol JobLimits: Sendable {
+public protocol JobLimits: Sendable {
     /// Takes units of a rate, such as calls or bytes. Waits until they are available.
     ///
     /// - Parameters:
@@ -29,12 +29,14 @@ package protocol JobLimits: Sendable {
 }
 
 /// A permit that a job holds.
-package struct LimitPermit: Sendable, Hashable {
-    package let name: String
+public struct LimitPermit: Sendable, Hashable {
+    /// The name of the limit.
+    public let name: String
     /// Identifies the permit.
-    package let number: Int64
+    public let number: Int64
 
-    package init(name: String, number: Int64) {
+    /// Creates a permit, for your own implementation of ``JobLimits``.
+    public init(name: String, number: Int64) {
         self.name = name
         self.number = number
     }
@@ -43,7 +45,7 @@ package struct LimitPermit: Sendable, Hashable {
 /// A limit could not be used. If the handler does not catch this error, the job is retried later and uses no attempt. A job that
 /// is not repeatable becomes `indeterminate` instead, because the handler may have done something before. If it has not, catch the
 /// error and throw its ``failure``.
-package enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
+public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The wait would have been too long. Try again after about this time.
     case busy(name: String, retryAfter: Duration)
     /// The limit is closed. It opens again after this time.
@@ -51,7 +53,8 @@ package enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The database did not answer in time.
     case unavailable(name: String, reason: String)
 
-    package var description: String {
+    /// What went wrong, for people.
+    public var description: String {
         switch self {
         case .busy(let name, let pause): "the limit '\(name)' is used up for another \(pause)"
         case .closed(let name, let pause): "the limit '\(name)' is closed for the whole fleet for another \(pause)"
@@ -60,7 +63,7 @@ package enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
     }
 
     /// The failure to record if a handler throws this error.
-    package var failure: JobFailure {
+    public var failure: JobFailure {
         func later(_ pause: Duration, _ code: String) -> JobFailure {
             // Jitter, so that the waiting jobs do not all come back at the same moment.
             JobFailure(
@@ -79,7 +82,7 @@ package enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
 package enum LimitBound {
     /// The longest name in bytes.
     package static let nameBytesMax = 200
-    /// The default wait. It is short because a waiting job occupies a slot: it is better to retry later.
+    /// How long built-in jobs wait. It is short because a waiting job occupies a slot: it is better to retry later.
     package static let waitDefault: Duration = .seconds(5)
     /// The longest time for which a limit can be closed.
     package static let closeMax: Duration = .seconds(24 * 60 * 60)
@@ -93,9 +96,11 @@ package enum LimitBound {
 }
 
 extension JobLimits {
-    /// Takes a permit, runs `body`, and returns the permit.
-    package func withPermit<Value>(
-        _ name: String, within limit: Duration = LimitBound.waitDefault, isolation: isolated (any Actor)? = #isolation,
+    /// Takes a permit, runs `body`, and returns the permit. It waits for the permit for at most `limit`.
+    ///
+    /// - Throws: what `body` throws, ``LimitError``, or `CancellationError`.
+    public func withPermit<Value>(
+        _ name: String, within limit: Duration = .seconds(5), isolation: isolated (any Actor)? = #isolation,
         _ body: () async throws -> Value
     ) async throws -> Value {
         let permit = try await enter(name, within: limit)

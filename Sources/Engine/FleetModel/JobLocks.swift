@@ -1,12 +1,14 @@
 /// A lock that a job holds.
-package struct LockGrant: Sendable, Hashable {
-    package let name: String
+public struct LockGrant: Sendable, Hashable {
+    /// The name of the lock.
+    public let name: String
     /// The fencing token. It is higher than the token of every earlier holder of this lock. Pass it with each write that the lock
     /// protects. The receiver must reject a token that is lower than one it has seen; in the fleet's database, `gaia.lock_check`
     /// does.
-    package let token: Int64
+    public let token: Int64
 
-    package init(name: String, token: Int64) {
+    /// Creates a grant, for your own implementation of ``JobLocks``.
+    public init(name: String, token: Int64) {
         self.name = name
         self.token = token
     }
@@ -15,7 +17,7 @@ package struct LockGrant: Sendable, Hashable {
 /// A lock could not be taken. If the handler does not catch this error, the job is usually retried later; see ``failure``. A job
 /// that is not repeatable becomes `indeterminate` instead, because the handler may have done something before. If it has not, catch
 /// the error and throw its ``failure``.
-package enum LockError: Error, Sendable, Equatable, CustomStringConvertible {
+public enum LockError: Error, Sendable, Equatable, CustomStringConvertible {
     /// Others held the lock until the wait was over.
     case busy(name: String, waited: Duration)
     /// Too many jobs are waiting for this lock already.
@@ -29,7 +31,8 @@ package enum LockError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The name is empty, longer than 200 bytes, or contains U+0000.
     case invalidName(String)
 
-    package var description: String {
+    /// What went wrong, for people.
+    public var description: String {
         switch self {
         case .busy(let name, let waited): "the lock '\(name)' was held by others for \(waited)"
         case .crowded(let name): "too many jobs are waiting for the lock '\(name)'"
@@ -43,7 +46,7 @@ package enum LockError: Error, Sendable, Equatable, CustomStringConvertible {
 
     /// The failure to record if a handler throws this error. `nested` and `invalidName` are permanent. All others retry the job
     /// after a pause and use no attempt.
-    package var failure: JobFailure {
+    public var failure: JobFailure {
         switch self {
         case .busy(_, let waited):
             // About as long as the handler waited, with jitter.
@@ -69,8 +72,6 @@ package enum LockError: Error, Sendable, Equatable, CustomStringConvertible {
 package enum LockLimit {
     /// The longest name in bytes.
     package static let nameBytesMax = 200
-    /// The default wait.
-    package static let waitDefault: Duration = .seconds(10)
     /// The longest wait. Longer ones are shortened to it.
     package static let waitMax: Duration = .seconds(3_600)
 
@@ -83,7 +84,7 @@ package enum LockLimit {
 
 /// Provides locks to the handlers of one attempt. Handlers use them through ``JobContext/withLock(_:within:isolation:_:)``. In
 /// tests, use ``InMemoryLocks``.
-package protocol JobLocks: Sendable {
+public protocol JobLocks: Sendable {
     /// Takes a lock. Waits for at most `limit`. With zero, it does not wait.
     ///
     /// - Throws: ``LockError``, or `CancellationError` if the task is cancelled. Then the lock is neither held nor requested.
@@ -114,8 +115,8 @@ extension JobContext {
     ///   - name: 1 to 200 bytes. All services that use the same database share the names.
     ///   - limit: how long to wait for the lock, at most an hour. With zero, it does not wait.
     /// - Throws: what `body` throws, or ``LockError`` if the lock could not be taken.
-    package func withLock<Value>(
-        _ name: String, within limit: Duration = LockLimit.waitDefault, isolation: isolated (any Actor)? = #isolation,
+    public func withLock<Value>(
+        _ name: String, within limit: Duration = .seconds(10), isolation: isolated (any Actor)? = #isolation,
         _ body: (LockGrant) async throws -> Value
     ) async throws -> Value {
         try LockLimit.check(name)

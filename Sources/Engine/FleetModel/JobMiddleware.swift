@@ -2,7 +2,7 @@
 ///
 /// Pass it to a `FleetClient` for sending, and to ``JobDefinition/using(_:)`` for running and for the jobs that the handler enqueues. In
 /// a list, the first middleware is the outermost. Both methods only call `next` by default, so implement the one that you need.
-package protocol JobMiddleware: Sendable {
+public protocol JobMiddleware: Sendable {
     /// Called once for each call of `send` or `enqueue`, with all its jobs. You can change the jobs, but pass all of them to `next`,
     /// in the same order. To refuse them, throw an error.
     ///
@@ -17,9 +17,11 @@ package protocol JobMiddleware: Sendable {
 }
 
 extension JobMiddleware {
-    package func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws { try await next(jobs) }
+    /// Only calls `next`.
+    public func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws { try await next(jobs) }
 
-    package func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON {
+    /// Only calls `next`.
+    public func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON {
         try await next()
     }
 }

@@ -1,5 +1,5 @@
 /// The state of a job. The raw values are used in the ledger's column `state` and in routing keys.
-package enum JobState: String, Sendable, Hashable, CaseIterable, Codable {
+public enum JobState: String, Sendable, Hashable, CaseIterable, Codable {
     /// Not due yet, or it waits for other jobs. When it is due, the dispatcher publishes it and it becomes `queued`.
     case scheduled
     /// In a queue of the broker, or about to be published. Becomes `running` when a worker claims it.
@@ -21,7 +21,7 @@ package enum JobState: String, Sendable, Hashable, CaseIterable, Codable {
     case indeterminate
 
     /// Whether the job has ended.
-    package var isFinal: Bool {
+    public var isFinal: Bool {
         switch self {
         case .succeeded, .discarded, .cancelled, .indeterminate: true
         case .scheduled, .queued, .running, .retrying: false

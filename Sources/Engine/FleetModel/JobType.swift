@@ -2,11 +2,11 @@
 ///
 /// A name has two or more parts, separated by dots. Each part starts with a letter and consists of lower-case letters, digits and
 /// hyphens. The last part is `v` and a number. The first part is the subsystem; all types of a subsystem share its queue.
-package struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleByStringLiteral {
+public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleByStringLiteral {
     /// The whole name.
-    package let name: String
+    public let name: String
     /// The first part of the name.
-    package let subsystem: String
+    public let subsystem: String
 
     /// The longest name, in UTF-8 bytes. AMQP allows 255, and routing keys add an outcome or a prefix to the name.
     package static let bytesMax = 120
@@ -18,7 +18,7 @@ package struct JobType: Sendable, Hashable, CustomStringConvertible, Expressible
     package static let urgentLane = "urgent"
 
     /// Checks a name from outside, such as user input.
-    package init(validating name: String) throws(JobTypeError) {
+    public init(validating name: String) throws(JobTypeError) {
         guard name.utf8.count <= Self.bytesMax else {
             throw JobTypeError(name: String(name.prefix(Self.bytesMax)) + "…")
         }
@@ -33,7 +33,7 @@ package struct JobType: Sendable, Hashable, CustomStringConvertible, Expressible
     }
 
     /// For names in source code. An invalid name stops the program.
-    package init(stringLiteral value: String) {
+    public init(stringLiteral value: String) {
         do {
             try self.init(validating: value)
         } catch {
@@ -41,7 +41,8 @@ package struct JobType: Sendable, Hashable, CustomStringConvertible, Expressible
         }
     }
 
-    package var description: String { name }
+    /// The whole name.
+    public var description: String { name }
 
     /// Whether a text is a valid name for a subsystem.
     package static func isSubsystem(_ text: String) -> Bool {
@@ -57,10 +58,11 @@ package struct JobType: Sendable, Hashable, CustomStringConvertible, Expressible
 }
 
 /// A text is not a valid job type.
-package struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible {
+public struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The text, shortened if it is very long.
     package let name: String
-    package var description: String {
+    /// What went wrong, for people.
+    public var description: String {
         "'\(name)' is not a valid job type; write SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, for example "
             + "api.request.v1. SUBSYSTEM can have at most \(JobType.subsystemBytesMax) characters and cannot be "
             + "'\(JobType.urgentLane)'"
@@ -68,37 +70,43 @@ package struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible
 }
 
 /// Identifies a job: its subsystem, and its idempotency key within the subsystem. Both are compared byte by byte.
-package struct JobIdentity: Sendable, Hashable, Comparable, CustomStringConvertible {
-    package let subsystem: String
-    package let key: String
+public struct JobIdentity: Sendable, Hashable, Comparable, CustomStringConvertible {
+    /// The first part of the job's type.
+    public let subsystem: String
+    /// The idempotency key, at most 200 bytes.
+    public let key: String
 
     /// The longest idempotency key, in UTF-8 bytes. A result's `message_id` consists of subsystem, key and state, and AMQP allows
     /// 255 bytes for it.
     package static let keyBytesMax = 200
 
-    package init(subsystem: String, key: String) {
+    /// Names a job. The names are not checked.
+    public init(subsystem: String, key: String) {
         self.subsystem = subsystem
         self.key = key
     }
 
     /// Reads `SUBSYSTEM/KEY`, the form of ``description``. Nil if there is no slash.
-    package init?(_ description: String) {
+    public init?(_ description: String) {
         // Search the bytes: a slash and a combining accent after it are one `Character`.
         guard let slash = description.utf8.firstIndex(of: UInt8(ascii: "/")) else { return nil }
         subsystem = String(description[..<slash])
         key = String(description.utf8[slash...].dropFirst()) ?? ""
     }
 
-    package var description: String { "\(subsystem)/\(key)" }
+    /// `SUBSYSTEM/KEY`.
+    public var description: String { "\(subsystem)/\(key)" }
 
-    package static func == (left: JobIdentity, right: JobIdentity) -> Bool {
+    /// Compares the bytes, so Unicode spellings of a key differ.
+    public static func == (left: JobIdentity, right: JobIdentity) -> Bool {
         ExactText(left.key) == ExactText(right.key) && ExactText(left.subsystem) == ExactText(right.subsystem)
     }
 
     /// Only the key: it differs for nearly all jobs, and each job is looked up about six times.
-    package func hash(into hasher: inout Hasher) { hasher.combine(ExactText(key)) }
+    public func hash(into hasher: inout Hasher) { hasher.combine(ExactText(key)) }
 
-    package static func < (left: JobIdentity, right: JobIdentity) -> Bool {
+    /// Orders by subsystem and then by key.
+    public static func < (left: JobIdentity, right: JobIdentity) -> Bool {
         (ExactText(left.subsystem), ExactText(left.key)) < (ExactText(right.subsystem), ExactText(right.key))
     }
 }

@@ -7,7 +7,7 @@
 ///     var name: String
 /// }
 /// ```
-package protocol JobWithOutput: JobParameters {
+public protocol JobWithOutput: JobParameters {
     /// What the handler returns. If it is `Encodable`, a ``JobDefinition`` whose handler returns another type stops the program.
     associatedtype Output: Decodable & Sendable
 }

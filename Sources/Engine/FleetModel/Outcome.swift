@@ -13,22 +13,27 @@ package enum Outcome: Sendable {
 
 /// Thrown by a handler to run the job again later, for example because its input is not ready yet.
 ///
-/// This uses no attempt and records no error. The job is discarded when it gets older than ``RetryPolicy/ageMax``. For the
-/// shortest and the longest pause, see ``Settlement/pauseMin``, ``Settlement/pauseMax`` and ``Settlement/ageDivisor``.
-package struct JobSnooze: Error, Sendable, Equatable {
+/// This uses no attempt and records no error. The job is discarded when it gets older than ``RetryPolicy/ageMax``. The pause
+/// lasts from a second to a day, and at least a tenth of the job's age.
+public struct JobSnooze: Error, Sendable, Equatable {
     /// How long to wait.
-    package let pause: Duration
+    public let pause: Duration
 
-    package init(for pause: Duration) { self.pause = pause }
+    /// Asks to run the job again after the pause.
+    public init(for pause: Duration) { self.pause = pause }
 }
 
 /// What happens to a job after an attempt. All decisions about retries are made here.
-package enum Settlement: Sendable, Equatable {
+public enum Settlement: Sendable, Equatable {
+    /// The job has succeeded. The output is JSON text.
     case succeed(output: String)
     /// Run the job again after `delay`. `spendsAttempt` is false if a server asked for the pause.
     case retry(JobFailure, delay: Duration, spendsAttempt: Bool)
+    /// The handler threw a ``JobSnooze``. The job runs again after `delay`.
     case snooze(delay: Duration)
+    /// The job has failed for good.
     case discard(JobFailure)
+    /// The job was cancelled.
     case cancel(JobFailure)
     /// Nobody knows whether the job took effect, so an operator must decide.
     case markIndeterminate(JobFailure)
@@ -99,7 +104,7 @@ package enum Settlement: Sendable, Equatable {
     }
 
     /// Why the attempt failed; nil if it did not fail.
-    package var failure: JobFailure? {
+    public var failure: JobFailure? {
         switch self {
         case .retry(let failure, _, _), .discard(let failure), .cancel(let failure), .markIndeterminate(let failure):
             failure
@@ -108,7 +113,7 @@ package enum Settlement: Sendable, Equatable {
     }
 
     /// The job's new state.
-    package var state: JobState {
+    public var state: JobState {
         switch self {
         case .succeed: .succeeded
         case .retry: .retrying

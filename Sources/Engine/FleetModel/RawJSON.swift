@@ -11,25 +11,28 @@
 /// them in random order. The ledger stores payloads in this form.
 ///
 /// Use it for properties of parameters and outputs. It also works with other decoders and encoders, but they can round numbers.
-package struct RawJSON: Sendable, Hashable, CustomStringConvertible {
+public struct RawJSON: Sendable, Hashable, CustomStringConvertible {
     /// The JSON text.
-    package let text: String
+    public let text: String
 
     /// Reads a JSON document.
-    package init(_ bytes: [UInt8]) throws(InvalidJSON) { text = try JSONNormalizer.text(of: bytes, isCanonical: false) }
+    public init(_ bytes: [UInt8]) throws(InvalidJSON) { text = try JSONNormalizer.text(of: bytes, isCanonical: false) }
 
     /// Reads a JSON document.
-    package init(_ text: String) throws(InvalidJSON) { try self.init(Array(text.utf8)) }
+    public init(_ text: String) throws(InvalidJSON) { try self.init(Array(text.utf8)) }
 
     /// Uses text that is known to be valid JSON, such as an output from the ledger. It is not checked.
     package init(unchecked text: String) { self.text = text }
 
     private init(part: Substring.UTF8View) { text = String(Substring(part)) }
 
-    package var description: String { text }
+    /// The JSON text.
+    public var description: String { text }
 
-    package static func == (left: RawJSON, right: RawJSON) -> Bool { ExactText(left.text) == ExactText(right.text) }
-    package func hash(into hasher: inout Hasher) { hasher.combine(ExactText(text)) }
+    /// Compares the bytes of the texts.
+    public static func == (left: RawJSON, right: RawJSON) -> Bool { ExactText(left.text) == ExactText(right.text) }
+    /// Hashes the bytes of the text.
+    public func hash(into hasher: inout Hasher) { hasher.combine(ExactText(text)) }
 
     /// Whether two JSON texts mean the same, even if strings and numbers are spelled differently. False if one is not valid JSON.
     package static func areSame(_ left: String, _ right: String) -> Bool {
@@ -45,20 +48,20 @@ package struct RawJSON: Sendable, Hashable, CustomStringConvertible {
     // MARK: Parts
 
     /// The members of an object. Nil if it is not an object.
-    package var members: [(name: String, value: RawJSON)]? {
+    public var members: [(name: String, value: RawJSON)]? {
         JSONSlices.members(of: text[...].utf8)?.map { ($0.name, RawJSON(part: $0.value)) }
     }
 
     /// The elements of an array. Nil if it is not an array.
-    package var elements: [RawJSON]? { JSONSlices.elements(of: text[...].utf8)?.map(RawJSON.init(part:)) }
+    public var elements: [RawJSON]? { JSONSlices.elements(of: text[...].utf8)?.map(RawJSON.init(part:)) }
 
     /// A member of an object. Nil if there is none with this name.
-    package subscript(_ name: String) -> RawJSON? {
+    public subscript(_ name: String) -> RawJSON? {
         members?.first { ExactText($0.name) == ExactText(name) }?.value
     }
 
     /// The value of a string. Unpaired surrogates become U+FFFD. Nil if it is not a string.
-    package var string: String? {
+    public var string: String? {
         text.utf8.first == UInt8(ascii: "\"")
             ? String(decoding: JSONString.units(of: text.utf8[...]), as: UTF16.self) : nil
     }

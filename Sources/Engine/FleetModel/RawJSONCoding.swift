@@ -13,7 +13,8 @@ extension CodingUserInfoKey {
 }
 
 extension RawJSON: Codable {
-    package init(from decoder: any Decoder) throws {
+    /// Takes the JSON value at the decoder's position.
+    public init(from decoder: any Decoder) throws {
         if decoder.userInfo[.rawJSON] != nil, let text = try RawJSONSource.current?.value(at: decoder.codingPath) {
             self.init(unchecked: String(Substring(text)))
         } else {
@@ -23,7 +24,8 @@ extension RawJSON: Codable {
         }
     }
 
-    package func encode(to encoder: any Encoder) throws {
+    /// Writes the JSON value at the encoder's position.
+    public func encode(to encoder: any Encoder) throws {
         var container = encoder.singleValueContainer()
         if let placeholders = encoder.userInfo[.rawJSON] as? RawJSONPlaceholders {
             try container.encode(placeholders.add(text))

@@ -2,14 +2,14 @@
 ///
 /// By default a job gets 10 attempts. The pauses use exponential backoff with full jitter, as in M. Brooker, "Exponential Backoff
 /// And Jitter" (AWS Architecture Blog, 2015): a random time between zero and `base · 2^(attempt-1)`, at most `cap`.
-package struct RetryPolicy: Sendable, Equatable {
+public struct RetryPolicy: Sendable, Equatable {
     /// The pauses between attempts.
-    package var backoff: Backoff
+    public var backoff: Backoff
     /// The maximum number of attempts, at least 1.
-    package var attemptsMax: Int
+    public var attemptsMax: Int
     /// The maximum age of a job, counted from its first claim. An older job is not retried. This also ends throttling and
     /// snoozing, which use no attempts. If nil, the worker's setting `worker.retry_age_s` applies.
-    package var ageMax: Duration?
+    public var ageMax: Duration?
     /// The shortest pause after a failure. Workers set it if the job's message has its own backoff.
     package var pauseMin: Duration = .zero
 
@@ -18,7 +18,8 @@ package struct RetryPolicy: Sendable, Equatable {
     /// The default for ``ageMax``: a week.
     package static let ageDefault: Duration = .seconds(7 * 86_400)
 
-    package init(
+    /// Creates a policy. It stops the program if `attemptsMax` is less than 1.
+    public init(
         backoff: Backoff = .exponentialFullJitter(base: .seconds(1), cap: .seconds(600)), attemptsMax: Int = 10,
         ageMax: Duration? = nil
     ) {
@@ -29,7 +30,7 @@ package struct RetryPolicy: Sendable, Equatable {
     }
 
     /// One attempt and no retries.
-    package static let never = RetryPolicy(attemptsMax: 1)
+    public static let never = RetryPolicy(attemptsMax: 1)
 
     /// The policy for one job: with the job's own backoff, and with `ageMax` if this policy has no maximum age.
     package func applied(to job: Job, ageMax: Duration) -> RetryPolicy {

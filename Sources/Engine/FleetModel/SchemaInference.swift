@@ -12,7 +12,7 @@ extension JSONSchema {
     /// wrote. Write the schema yourself if a type accepts several forms, or if you want limits and descriptions in it.
     ///
     /// - Precondition: each enum has raw values and is `CaseIterable`, and no `init(from:)` rejects zeros or empty strings.
-    package static func inferred(from type: any Decodable.Type) -> JSONSchema {
+    public static func inferred(from type: any Decodable.Type) -> JSONSchema {
         do { return try infer(type) } catch {
             // This depends only on the type, so it happens at the first start or test. A wrong schema would hide changes.
             fatalError(

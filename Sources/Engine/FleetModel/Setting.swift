@@ -13,7 +13,7 @@ import Glibc
 ///     ]
 /// }
 /// ```
-package protocol SettingGroup: Sendable {
+public protocol SettingGroup: Sendable {
     /// Creates a group in which every setting has its default.
     init()
     /// The settings, in the order in which they are listed.
@@ -23,7 +23,8 @@ package protocol SettingGroup: Sendable {
 }
 
 extension SettingGroup {
-    package static var sections: [String: String] { [:] }
+    /// No comments.
+    public static var sections: [String: String] { [:] }
 }
 
 /// The key, type, default and description of a setting.
@@ -82,7 +83,7 @@ package struct InvalidSetting: Error, Sendable, CustomStringConvertible {
 /// A setting and its property in the group.
 ///
 /// Use the factory method for the property's type, such as ``number(_:_:_:_:)`` or ``flag(_:_:_:)``.
-package struct Setting<Group: SettingGroup>: Sendable {
+public struct Setting<Group: SettingGroup>: Sendable {
     package let description: SettingDescription
     /// Parses the text and sets the property. `subsystem` is the subsystem that the value is for; nil for all.
     package let apply: @Sendable (inout Group, _ text: String, _ subsystem: String?) throws(InvalidSetting) -> Void
@@ -115,7 +116,7 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// A whole number. The range is part of the error message.
-    package static func number<Value: BinaryInteger & SendableMetatype>(
+    public static func number<Value: BinaryInteger & SendableMetatype>(
         _ key: String, _ path: any WritableKeyPath<Group, Value> & Sendable, _ range: ClosedRange<Int>,
         _ summary: String
     ) -> Setting {
@@ -143,7 +144,7 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// A duration. The key must end with its unit: `_ms`, `_s` or `_hours`.
-    package static func duration(
+    public static func duration(
         _ key: String, _ path: any WritableKeyPath<Group, Duration> & Sendable, _ range: ClosedRange<Int>,
         _ summary: String
     ) -> Setting {
@@ -154,7 +155,7 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// A number from 0 to 1.
-    package static func ratio(
+    public static func ratio(
         _ key: String, _ path: any WritableKeyPath<Group, Double> & Sendable, _ summary: String
     ) -> Setting {
         let fallback = Group()[keyPath: path]
@@ -169,7 +170,7 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// `true` or `false`.
-    package static func flag(
+    public static func flag(
         _ key: String, _ path: any WritableKeyPath<Group, Bool> & Sendable, _ summary: String
     ) -> Setting {
         value(key, path, .choice(["true", "false"]), fallback: "\(Group()[keyPath: path])", summary) { text in
@@ -179,7 +180,7 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// One of the cases of an enum.
-    package static func choice<Value: RawRepresentable<String> & CaseIterable & SendableMetatype>(
+    public static func choice<Value: RawRepresentable<String> & CaseIterable & SendableMetatype>(
         _ key: String, _ path: any WritableKeyPath<Group, Value> & Sendable, _ summary: String
     ) -> Setting {
         let choices = Value.allCases.map(\.rawValue)
@@ -192,28 +193,28 @@ package struct Setting<Group: SettingGroup>: Sendable {
     }
 
     /// A text with a default.
-    package static func text(
+    public static func text(
         _ key: String, _ path: any WritableKeyPath<Group, String> & Sendable, _ summary: String
     ) -> Setting {
         value(key, path, fallback: Group()[keyPath: path], summary) { $0 }
     }
 
     /// A text without a default.
-    package static func text(
+    public static func text(
         _ key: String, _ path: any WritableKeyPath<Group, String?> & Sendable, example: String, _ summary: String
     ) -> Setting {
         value(key, path, example: example, summary) { $0 }
     }
 
     /// A list of texts.
-    package static func list(
+    public static func list(
         _ key: String, _ path: any WritableKeyPath<Group, [String]> & Sendable, example: String, _ summary: String
     ) -> Setting {
         value(key, path, .list, example: example, summary) { SettingDescription.parts(of: $0) }
     }
 
     /// The path of a file. It is an error if this process cannot read the file.
-    package static func file(
+    public static func file(
         _ key: String, _ path: any WritableKeyPath<Group, String?> & Sendable, example: String, _ summary: String
     ) -> Setting {
         value(key, path, example: example, summary) { text in

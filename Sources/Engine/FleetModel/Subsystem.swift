@@ -2,7 +2,7 @@
 ///
 /// Implement it if your handlers share something that must be closed at the end. Otherwise, pass the ``JobDefinition`` values to
 /// the worker.
-package protocol Subsystem: Sendable {
+public protocol Subsystem: Sendable {
     /// The job types and their handlers.
     var definitions: [JobDefinition] { get }
 
@@ -18,11 +18,11 @@ package protocol Subsystem: Sendable {
     /// The resources in use, such as "3 browsers", in up to 200 characters. `gaia status` shows it.
     var resourceSummary: String? { get }
 
-    /// Background work, such as refreshing a cache. The worker starts it before the first job, and cancels it after the last one.
-    /// It can return earlier. The default does nothing.
+    /// Background work, such as refreshing a cache. The worker starts it before the first job, and cancels it after the last one,
+    /// before ``close()``. It can return earlier. The default does nothing.
     func run() async
 
-    /// Releases all resources. The worker calls it once, after the last job has ended.
+    /// Releases all resources. The worker calls it once: after the last job has ended, or if it cannot start.
     func close() async
 }
 
@@ -34,10 +34,14 @@ package enum SubsystemNotice {
 }
 
 extension Subsystem {
-    package var slotLimit: Int? { nil }
-    package var notices: [String] { [] }
-    package var resourceSummary: String? { nil }
-    package func run() async {}
+    /// No limit of its own.
+    public var slotLimit: Int? { nil }
+    /// No problems.
+    public var notices: [String] { [] }
+    /// Nothing to show.
+    public var resourceSummary: String? { nil }
+    /// Does nothing.
+    public func run() async {}
 }
 
 extension [any Subsystem] {

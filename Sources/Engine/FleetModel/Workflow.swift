@@ -1,17 +1,19 @@
 /// A job that another job waits for: an entry of `after` in a ``JobDocument``.
-package struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
+public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
     /// The job, as `SUBSYSTEM/KEY`. It does not have to exist yet.
-    package let job: String
+    public let job: String
     /// Whether any end of that job is enough. Otherwise it must succeed.
-    package let always: Bool
+    public let always: Bool
 
     /// The most entries in one `after`. Handlers can add more with ``JobContext/enqueue(_:after:before:always:)``.
     package static let countMax = 100_000
 
-    package init(_ job: String, always: Bool = false) { (self.job, self.always) = (job, always) }
+    /// Names a job as `SUBSYSTEM/KEY`. The name is checked when the waiting job is sent.
+    public init(_ job: String, always: Bool = false) { (self.job, self.always) = (job, always) }
     /// Takes the `identity` of a job, a handle or a context.
-    package init(_ job: JobIdentity, always: Bool = false) { self.init(job.description, always: always) }
-    package init(stringLiteral job: String) { self.init(job) }
+    public init(_ job: JobIdentity, always: Bool = false) { self.init(job.description, always: always) }
+    /// Names a job as `SUBSYSTEM/KEY` that must succeed.
+    public init(stringLiteral job: String) { self.init(job) }
 
     package var subsystem: String { String(Substring(job.utf8.prefix { $0 != UInt8(ascii: "/") })) }
 
@@ -80,12 +82,13 @@ extension [Upstream] {
 }
 
 /// What became of a job that the running job has waited for.
-package struct UpstreamResult: Sendable, Equatable {
-    package let job: JobIdentity
+public struct UpstreamResult: Sendable, Equatable {
+    /// The upstream job.
+    public let job: JobIdentity
     /// Its state now. Without `always` it is `succeeded`. A dead-lettered job is `discarded`. Nil if the ledger no longer has the job.
-    package let state: JobState?
+    public let state: JobState?
     /// Nil unless the job succeeded.
-    package let output: RawJSON?
+    public let output: RawJSON?
 
     package init(job: JobIdentity, state: JobState?, output: RawJSON?) {
         (self.job, self.state, self.output) = (job, state, output)
@@ -94,7 +97,7 @@ package struct UpstreamResult: Sendable, Equatable {
     /// Decodes the output.
     ///
     /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output has another form.
-    package func output<Output: Decodable>(as type: Output.Type) throws(WorkflowError) -> Output {
+    public func output<Output: Decodable>(as type: Output.Type) throws(WorkflowError) -> Output {
         guard let output else { throw .invalid("\(job) has not succeeded, so it has no output; check its state first") }
         do { return try PayloadCoding.decode(type, from: Array(output.text.utf8)) } catch {
             throw .invalid("the output of \(job) is not a valid \(type): \(error)")
@@ -103,20 +106,21 @@ package struct UpstreamResult: Sendable, Equatable {
 }
 
 /// A handler could not enqueue jobs, or could not read the results of its upstream jobs.
-package enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
+public enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
     /// The same call would fail again, for example because a key belongs to another job.
     case invalid(String)
     /// The same call may work later, for example when the database answers again.
     case unavailable(String)
 
-    package var description: String {
+    /// What went wrong, for people.
+    public var description: String {
         switch self {
         case .invalid(let reason), .unavailable(let reason): reason
         }
     }
 
     /// The failure to record if a handler throws this error.
-    package var failure: JobFailure {
+    public var failure: JobFailure {
         switch self {
         case .invalid: JobFailure(.permanent, code: "workflow.invalid", message: description)
         case .unavailable: JobFailure(.transient, code: "workflow.unavailable", message: description)
@@ -124,7 +128,7 @@ package enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible 
     }
 }
 
-/// What handlers need for workflows. A worker uses the ledger, and a `JobRunner` of `FleetTesting` uses its memory.
+/// What handlers need for workflows. A worker uses the ledger, and a `JobRunner` of `GAIAFleetTesting` uses its memory.
 package protocol JobWorkflows: Sendable {
     /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:)``.
     func enqueue(
@@ -138,7 +142,7 @@ package protocol JobWorkflows: Sendable {
 
 extension JobContext {
     /// Subsystem and key of the running job.
-    package var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
+    public var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
 
     /// Jobs per transaction, and results per query. Both keep a worker's connections free for its claims.
     private static let (jobsPerWrite, resultsPerRead) = (500, 100)
@@ -169,7 +173,7 @@ extension JobContext {
     ///     through others. That is what keeps it from starting too early.
     ///   - always: whether any end of these jobs is enough for `next`.
     /// - Throws: ``WorkflowError``; ``ClaimLost`` if this attempt no longer owns its job.
-    package func enqueue(
+    public func enqueue(
         _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false
     ) async throws {
         if jobs.isEmpty { return }
@@ -196,7 +200,7 @@ extension JobContext {
     ///
     /// - Parameter job: `SUBSYSTEM/KEY`.
     /// - Throws: ``WorkflowError``, also if this job has not waited for that one.
-    package func upstream(_ job: String) async throws -> UpstreamResult {
+    public func upstream(_ job: String) async throws -> UpstreamResult {
         let wanted: JobIdentity
         do { wanted = try Upstream.identity(job) } catch { throw WorkflowError.invalid(error.description) }
         guard let result = try await ledger.upstreams(of: identity, from: wanted, atMost: 1).first, result.job == wanted
@@ -208,7 +212,7 @@ extension JobContext {
     /// a time, so there can be any number.
     ///
     /// - Throws: ``WorkflowError``, and the errors of `body`.
-    package func forEachUpstream(
+    public func forEachUpstream(
         isolation: isolated (any Actor)? = #isolation, _ body: (UpstreamResult) async throws -> Void
     ) async throws {
         var first: JobIdentity?

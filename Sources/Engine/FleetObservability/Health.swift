@@ -1,33 +1,42 @@
 import Synchronization
 
 /// The health of one component of a process, such as its connection to the database.
-package struct ComponentHealth: Sendable, Equatable {
+public struct ComponentHealth: Sendable, Equatable {
     /// The values are from the draft "Health Check Response Format for HTTP APIs" (https://inadarei.github.io/rfc-healthcheck).
-    package enum Status: String, Sendable, Comparable, CaseIterable {
+    public enum Status: String, Sendable, Comparable, CaseIterable {
+        /// It works.
         case pass
         /// It works, but somebody should look at it.
         case warn
+        /// It does not work.
         case fail
 
-        package static func < (left: Status, right: Status) -> Bool { left.rank < right.rank }
+        /// A worse status is greater.
+        public static func < (left: Status, right: Status) -> Bool { left.rank < right.rank }
         private var rank: Int { self == .pass ? 0 : self == .warn ? 1 : 2 }
     }
 
-    package enum Fact: Sendable, Equatable {
+    /// A detail of a component's health.
+    public enum Fact: Sendable, Equatable {
+        /// A measurement.
         case number(Double)
+        /// A text.
         case text(String)
+        /// True or false.
         case flag(Bool)
     }
 
-    package var status: Status
+    /// Whether the component works.
+    public var status: Status
     /// What is wrong and how to fix it. Nil if there is no problem.
-    package var reason: String?
+    public var reason: String?
     /// When the component last did its work successfully.
     package var lastSuccess: ContinuousClock.Instant?
     /// More details. Names are in snake case, and numbers have their unit at the end of the name.
     package var facts: [String: Fact]
 
-    package init(
+    /// Creates the result of a check.
+    public init(
         _ status: Status, _ reason: String? = nil, lastSuccess: ContinuousClock.Instant? = nil,
         facts: [String: Fact] = [:]
     ) {
@@ -45,14 +54,16 @@ package struct ComponentHealth: Sendable, Equatable {
 }
 
 /// Checks one component of a process.
-package struct HealthCheck: Sendable {
+public struct HealthCheck: Sendable {
     package let name: String
     /// Whether the process needs the component to work. If so, the process is not ready when the check fails.
     package let isNeeded: Bool
     let run: @Sendable () async -> ComponentHealth
 
+    /// Creates a check.
+    ///
     /// - Parameter run: does the check. It can be slow: it is not called again before it has returned.
-    package init(_ name: String, isNeeded: Bool, run: @escaping @Sendable () async -> ComponentHealth) {
+    public init(_ name: String, isNeeded: Bool, run: @escaping @Sendable () async -> ComponentHealth) {
         self.name = name
         self.isNeeded = isNeeded
         self.run = run

@@ -1,6 +1,7 @@
 import AMQPClient
 import CoreMetrics
 import FleetBroker
+import FleetBrokerHealth
 import FleetCoordination
 import FleetModel
 import FleetObservability
@@ -14,17 +15,20 @@ import Tracing
 /// A worker: runs jobs with the given handlers until it is stopped, then drains.
 ///
 /// ```swift
-/// let worker = Worker(configuration, definitions: [greet], logger: logger)
+/// let worker = try Worker(settings, definitions: [greet], logger: logger)
 /// try await ServiceGroup(services: [worker], gracefulShutdownSignals: [.sigterm, .sigint], logger: logger).run()
 /// ```
 ///
-/// On a graceful shutdown it stops consuming and lets jobs run until `configuration.drain` is over. Then it cancels the others
+/// On a graceful shutdown it stops consuming and lets jobs run until `worker.drain_ms` is over. Then it cancels the others
 /// and returns them to the broker, which uses no attempt. It writes all outcomes, releases its lease and returns. Even if
 /// database or broker are unreachable, this takes at most ten seconds longer than the drain time.
 ///
-/// ``WorkerCore`` makes the decisions. This class performs them: it has the connections to broker and database, and runs the
-/// handlers.
-package final class Worker: Service {
+/// If the worker loses its lease and a handler ignores its cancellation, the process exits with status 70. Other workers may run
+/// the job then, and only exiting stops the handler.
+public final class Worker: Service {
+    // `WorkerCore` makes the decisions. This class performs them: it has the connections to broker and database, and runs the
+    // handlers.
+
     let configuration: WorkerConfiguration
     /// By type name, or by subsystem for one that takes all its types.
     let definitions: [String: JobDefinition]
@@ -160,7 +164,10 @@ package final class Worker: Service {
 
     // MARK: Starting and stopping
 
-    package func run() async throws {
+    /// Runs jobs until a graceful shutdown or until the task is cancelled, and then drains. Call it once.
+    ///
+    /// - Throws: if the broker or the database is not ready within `start.wait_ms`, or rejects the login.
+    public func run() async throws {
         try await owned.running { try await work() }
     }
 

@@ -1,6 +1,4 @@
-import FleetConfiguration
-import FleetModel
-import FleetWorker
+import GAIAFleet
 
 /// # ExampleService
 ///
@@ -20,7 +18,7 @@ enum ExampleService {
         // On SIGTERM the worker drains: running jobs finish, the others return to the queue. An error, such as a wrong setting,
         // is printed and sets the exit status.
         await FleetService.run("example-service") { settings, logger in
-            [Worker(try WorkerConfiguration(settings), definitions: [greet], logger: logger)]
+            [try Worker(settings, definitions: [greet], logger: logger)]
         }
     }
 }

@@ -1,6 +1,4 @@
-import FleetConfiguration
-import FleetModel
-import FleetWorker
+import GAIAFleet
 
 /// Two releases of one service; the argument `new` chooses the second. It adds a type, and a value to the payload of the other type.
 @main
@@ -8,7 +6,7 @@ enum RollingService {
     static func main() async {
         await FleetService.run("rolling-service") { settings, logger in
             let definitions = CommandLine.arguments.last == "new" ? newRelease : oldRelease
-            return [Worker(try WorkerConfiguration(settings), definitions: definitions, logger: logger)]
+            return [try Worker(settings, definitions: definitions, logger: logger)]
         }
     }
 

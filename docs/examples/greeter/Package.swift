@@ -11,22 +11,21 @@ let package = Package(
         .target(
             name: "Greetings",
             dependencies: [
-                .product(name: "FleetClient", package: "gaia-fleet"),
+                .product(name: "GAIAFleetClient", package: "gaia-fleet"),
                 .product(name: "Metrics", package: "swift-metrics"),
             ]),
         .executableTarget(
             name: "greeter",
             dependencies: [
                 "Greetings",
-                .product(name: "GAIAFleet", package: "gaia-fleet"),
-                .product(name: "FleetMonitoring", package: "gaia-fleet"),
+                .product(name: "GAIAFleetMonitoring", package: "gaia-fleet"),
             ]),
         .executableTarget(name: "greet", dependencies: ["Greetings"]),
         .testTarget(
             name: "GreetingsTests",
             dependencies: [
                 "Greetings",
-                .product(name: "FleetTesting", package: "gaia-fleet"),
+                .product(name: "GAIAFleetTesting", package: "gaia-fleet"),
             ]),
     ]
 )

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetBrokerHealth
 import FleetModel
 import FleetObservability
 import Logging

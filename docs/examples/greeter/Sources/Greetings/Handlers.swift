@@ -1,5 +1,4 @@
-import FleetClient
-import FleetModel
+import GAIAFleetClient
 import Metrics
 
 /// - Parameter deliver: sends a text to a person. It gets the job's key, so that it can drop repeats.

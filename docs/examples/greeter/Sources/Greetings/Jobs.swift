@@ -1,4 +1,4 @@
-import FleetModel
+import GAIAFleetClient
 
 public struct Greet: JobWithOutput {
     public static let type: JobType = "greeter.greet.v1"

@@ -1,4 +1,4 @@
-import FleetModel
+import GAIAFleetClient
 import Metrics
 
 public struct UnknownPerson: Error {

@@ -1,5 +1,5 @@
-import FleetClient
 import Foundation
+import GAIAFleetClient
 import Greetings
 
 let url = ProcessInfo.processInfo.environment["GAIA_AMQP_URL"] ?? "amqp://localhost/"

@@ -1,10 +1,6 @@
-import FleetClient
-import FleetConfiguration
-import FleetModel
-import FleetMonitoring
 import Foundation
+import GAIAFleetMonitoring
 import Greetings
-import Metrics
 
 // `greeter types` prints the schemas, for `gaia types check`.
 if CommandLine.arguments.last == "types" {
@@ -15,9 +11,9 @@ if CommandLine.arguments.last == "types" {
 await FleetService.run("greeter") { settings, logger in
     let monitoring = Monitoring()
     MetricsSystem.bootstrap(monitoring.metrics)
-    monitoring.metrics.describe("greeter_greetings_total", "Greetings that were delivered.")
+    monitoring.describe("greeter_greetings_total", "Greetings that were delivered.")
 
-    let client = FleetClient(try settings.amqp("greeter"), middleware: [GreeterMiddleware()], logger: logger)
+    let client = try FleetClient(settings, name: "greeter", middleware: [GreeterMiddleware()], logger: logger)
     let jobs = definitions(client: client) { text, _ in logger.info("\(text)") }
 
     // Services stop in reverse order, so handlers can use the client until they have ended.

@@ -1,5 +1,4 @@
-import FleetModel
-import FleetTesting
+import GAIAFleetTesting
 import Greetings
 import Testing
 

@@ -1,0 +1,40 @@
+// What a service that runs jobs imports. GAIAFleet.docc has the overview.
+
+@_exported import FleetConfiguration
+@_exported import FleetWorker
+@_exported import GAIAFleetClient
+
+extension Worker {
+    /// Creates a worker from the settings. It connects when it runs. Two handlers for one job type stop the program.
+    ///
+    /// - Parameters:
+    ///   - settings: the servers, and the settings `worker.…`, such as the number of slots.
+    ///   - definitions: the job types and their handlers.
+    ///   - subsystems: more handlers, which have resources. The worker closes them in this order when it ends.
+    ///   - logger: gets the worker's log lines.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    public convenience init(
+        _ settings: FleetConfiguration, definitions: [JobDefinition] = [], subsystems: [any Subsystem] = [],
+        logger: Logger
+    ) throws(ConfigurationError) {
+        self.init(try WorkerConfiguration(settings), definitions: definitions, subsystems: subsystems, logger: logger)
+    }
+}
+
+extension FleetClient {
+    /// Creates a client for the broker of the settings. It connects when it runs.
+    ///
+    /// - Parameters:
+    ///   - settings: has `amqp.url` and `amqp.password_file`.
+    ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
+    ///   - middleware: called around each `send`.
+    ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
+    ///   - logger: gets the client's log lines.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    public init(
+        _ settings: FleetConfiguration, name: String, middleware: [any JobMiddleware] = [],
+        timeout: Duration = .seconds(30), logger: Logger
+    ) throws(ConfigurationError) {
+        self.init(try settings.amqp(name), middleware: middleware, timeout: timeout, logger: logger)
+    }
+}
