@@ -16,7 +16,7 @@ let fastLinker: [LinkerSetting] = [.unsafeFlags(["-use-ld=lld"])]
 /// The targets of one folder.
 ///
 /// Tests can import a target marked `isTestable` with `@testable`, also in a release build. The text files named in `texts`, such as SQL,
-/// become string constants of the target: `EmbeddedText`.
+/// become string constants of the target: `EmbeddedText`, and `SQL` for the statements in `Queries`.
 struct Group {
     let name: String
 
@@ -238,7 +238,7 @@ let package = Package(
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
             "FleetStore", ["FleetModel", "FleetObservability", "PostgresClient", coreMetrics, log],
-            texts: ["SQL", "Migrations"]),
+            texts: ["Queries", "Schema"]),
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
             "FleetWorker",
@@ -312,9 +312,9 @@ let package = Package(
             texts: ["Page.js"], isTestable: true),
         features.library(
             "MemoryFeature", ["FleetModel", "APISubsystem", "AddressPolicy", "PostgresClient", metrics, log],
-            texts: ["SQL"], isTestable: true),
+            texts: ["Queries"], isTestable: true),
         features.library(
-            "UsabilityFeature", ["FleetModel", "PostgresClient", metrics], texts: ["SQL"], isTestable: true),
+            "UsabilityFeature", ["FleetModel", "PostgresClient", metrics], texts: ["Queries"], isTestable: true),
 
         subsystems.tests(
             "APISubsystemTests",
@@ -366,7 +366,7 @@ let package = Package(
         operations.library(
             "FleetDoctor",
             ["FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", "CurlClient", log],
-            texts: ["SQL"], isTestable: true),
+            texts: ["Queries"], isTestable: true),
         operations.library(
             "FleetDashboard",
             [

@@ -1,7 +1,7 @@
 import Foundation
 import PackagePlugin
 
-/// Makes the text files of a target available to its code, as constants such as `EmbeddedText.claim_sql`.
+/// Makes the text files of a target available to its code, as constants such as `EmbeddedText.tables_sql` and `SQL.claim`.
 ///
 /// SwiftPM's `.embedInCode` does the same with an array literal of bytes. For the SQL of FleetStore the compiler needs 18 seconds for
 /// that, and less than one for string literals.

@@ -1,4 +1,4 @@
--- Creates the fleet's roles, each with only the permissions it needs, and the schemas.
+-- Creates the fleet's roles, each with only the permissions it needs, and the schema.
 --
 -- Run it as a superuser in the fleet's database before the first 'gaia migrate'. You can run it again at any time:
 --
@@ -12,7 +12,7 @@
 --     gaia_worker      reads and writes the ledger
 --     gaia_dispatcher  the same
 --     gaia_web         the same
---     gaia_operator    the same; for gaia job, dead, pause, cron, limit, lock, subsystem, token, session, lesson, usability, memory
+--     gaia_operator    the same; for the commands that change something, such as gaia job, dead, pause and cron
 --     gaia_monitor     reads the ledger and the server's statistics; for gaia status, doctor, job show, job explain, dashboards
 --
 -- The permissions belong to two group roles: gaia_runtime can write, gaia_reader can only read. Default privileges apply to
@@ -52,42 +52,48 @@ alter role :"monitor" set default_transaction_read_only = on;
 -- 'gaia migrate' runs "create schema if not exists", which needs this permission even if the schema exists.
 grant create on database :"DBNAME" to :"owner";
 create schema if not exists gaia authorization :"owner";
-create schema if not exists usability authorization :"owner";
+
+-- A feature can have a schema of its own. gaia.migration lists those that exist already.
+select to_regclass('gaia.migration') is not null as is_migrated, 'gaia' as schemas \gset
+\if :is_migrated
+    select string_agg(distinct quote_ident(namespace), ',') as schemas from gaia.migration \gset
+\endif
+\set namespaces '{' :schemas '}'
 
 -- If another role migrated the fleet, change the owner. Sequences of identity columns follow their tables.
-alter schema gaia owner to :"owner";
-alter schema usability owner to :"owner";
+select format('alter schema %s owner to %I', name, :'owner') from unnest(:'namespaces'::regnamespace[]) as name
+\gexec
 select format('alter table %s owner to %I', c.oid::regclass, :'owner')
 from pg_class c
-where c.relnamespace in ('gaia'::regnamespace, 'usability'::regnamespace) and c.relkind in ('r', 'p', 'v', 'm')
+where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relkind in ('r', 'p', 'v', 'm')
   and c.relowner <> (select oid from pg_roles where rolname = :'owner')
 \gexec
 select format('alter sequence %s owner to %I', c.oid::regclass, :'owner')
 from pg_class c
-where c.relnamespace in ('gaia'::regnamespace, 'usability'::regnamespace) and c.relkind = 'S'
+where c.relnamespace = any (:'namespaces'::regnamespace[]) and c.relkind = 'S'
   and c.relowner <> (select oid from pg_roles where rolname = :'owner')
   and not exists (select from pg_depend d where d.objid = c.oid and d.deptype in ('a', 'i'))
 \gexec
 select format('alter routine %s owner to %I', p.oid::regprocedure, :'owner')
 from pg_proc p
-where p.pronamespace in ('gaia'::regnamespace, 'usability'::regnamespace) and p.proowner <> (select oid from pg_roles where rolname = :'owner')
+where p.pronamespace = any (:'namespaces'::regnamespace[]) and p.proowner <> (select oid from pg_roles where rolname = :'owner')
 \gexec
 
 -- Workers, dispatchers and gaia web have the same permissions. They cannot create, alter or drop tables. Every role that can
--- read the ledger can see payloads, results, memories and the data of learners.
-grant usage on schema gaia, usability to :"runtime", :"reader";
-grant select, insert, update, delete on all tables in schema gaia, usability to :"runtime";
-grant usage, select on all sequences in schema gaia, usability to :"runtime";
-grant execute on all functions in schema gaia, usability to :"runtime";
-grant select on all tables in schema gaia, usability to :"reader";
-grant select on all sequences in schema gaia, usability to :"reader";
+-- read the ledger can see payloads, results and the data of all features.
+grant usage on schema :schemas to :"runtime", :"reader";
+grant select, insert, update, delete on all tables in schema :schemas to :"runtime";
+grant usage, select on all sequences in schema :schemas to :"runtime";
+grant execute on all functions in schema :schemas to :"runtime";
+grant select on all tables in schema :schemas to :"reader";
+grant select on all sequences in schema :schemas to :"reader";
 
--- The same permissions for everything that the owner creates later.
-alter default privileges for role :"owner" in schema gaia, usability
-    grant select, insert, update, delete on tables to :"runtime";
-alter default privileges for role :"owner" in schema gaia, usability grant usage, select on sequences to :"runtime";
-alter default privileges for role :"owner" in schema gaia, usability grant execute on functions to :"runtime";
-alter default privileges for role :"owner" in schema gaia, usability grant select on tables to :"reader";
-alter default privileges for role :"owner" in schema gaia, usability grant select on sequences to :"reader";
+-- The same permissions for everything that the owner creates later in this database.
+alter default privileges for role :"owner" grant usage on schemas to :"runtime", :"reader";
+alter default privileges for role :"owner" grant select, insert, update, delete on tables to :"runtime";
+alter default privileges for role :"owner" grant usage, select on sequences to :"runtime";
+alter default privileges for role :"owner" grant execute on functions to :"runtime";
+alter default privileges for role :"owner" grant select on tables to :"reader";
+alter default privileges for role :"owner" grant select on sequences to :"reader";
 
 commit;

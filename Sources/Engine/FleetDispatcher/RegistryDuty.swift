@@ -2,7 +2,7 @@ import FleetModel
 import FleetStore
 import Logging
 
-/// Ends the leases of instances in the service registry. The rules are in `instance-expire.sql`.
+/// Ends the leases of instances in the service registry. The rules are in `SQL.instanceExpire`.
 struct RegistryDuty: Duty {
     let store: FleetStore
     let doubtfulTime: Duration

@@ -197,7 +197,7 @@ extension FleetStore {
         return positions
     }
 
-    /// One array per column, as claim.sql and hold.sql expect them.
+    /// One array per column, as `SQL.claim` and `SQL.hold` expect them.
     static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
         [
             .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),

@@ -9,11 +9,13 @@ package struct NotReady: Error, Sendable, CustomStringConvertible {
 }
 
 extension FleetStore {
-    /// Waits until the database answers and its schema is current. The pool must be running.
+    /// Waits until the database answers and has these schemas. The pool must be running.
     ///
     /// - Parameter limit: how long to wait for a database that does not answer. Errors that waiting cannot fix, such as a wrong
     ///   password, are thrown at once.
-    package func awaitReady(_ configuration: PostgresConfiguration, limit: Duration, logger: Logger) async throws {
+    package func awaitReady(
+        _ configuration: PostgresConfiguration, schemas: [Schema] = [.engine], limit: Duration, logger: Logger
+    ) async throws {
         // A separate connection reports errors at once; a statement would wait for a connection of the pool.
         let probe = PostgresDedicated(configuration: configuration, logger: logger)
         let status: SchemaStatus
@@ -39,7 +41,7 @@ extension FleetStore {
                     }
                 })
             await probe.close()
-            status = try await schemaStatus()
+            status = try await schemaStatus(schemas)
         } catch let error as PostgresError {
             throw NotReady(
                 "the database cannot be used: \(error); check that it is running, and check database.url (GAIA_DATABASE_URL)"
@@ -47,11 +49,11 @@ extension FleetStore {
         }
         switch status {
         case .current: break
-        case .behind(let version, let needed):
-            throw NotReady(
-                "the database schema is at version \(version), this program needs \(needed); run: gaia migrate")
-        case .ahead(let version, let known):
-            logger.notice("the database schema is at version \(version), newer than this program's \(known)")
+        case .empty: throw NotReady("the database has no schema; run: gaia migrate")
+        case .behind(let names):
+            throw NotReady("the database schema is out of date (\(names.joined(separator: ", "))); run: gaia migrate")
+        case .ahead(let names):
+            logger.notice("the database schema is newer than this program's (\(names.joined(separator: ", ")))")
         }
     }
 }

@@ -91,7 +91,7 @@ extension FleetStore {
         try await pool.execute(SQL.dependents, [.textArray(jobs.map(\.description))]).only().get(0)
     }
 
-    /// Subsystems, keys and upstream jobs, for make-wait.sql and has-dependencies.sql.
+    /// Subsystems, keys and upstream jobs, for `SQL.makeWait` and `SQL.hasDependencies`.
     static func dependencyArguments(_ requests: [ScheduleRequest]) -> [PostgresValue] {
         [
             .textArray(requests.map(\.job.type.subsystem)), .textArray(requests.map(\.job.key)),

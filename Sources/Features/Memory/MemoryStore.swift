@@ -247,28 +247,3 @@ extension PostgresTimestamp {
         self.init(microsecondsSinceUnixEpoch: Int64((date.timeIntervalSince1970 * 1e6).rounded()))
     }
 }
-
-enum SQL {
-    static let accessed = statement("accessed", EmbeddedText.accessed_sql)
-    static let add = statement("add", EmbeddedText.add_sql)
-    static let batch = statement("batch", EmbeddedText.batch_sql)
-    static let change = statement("change", EmbeddedText.change_sql)
-    static let delete = statement("delete", EmbeddedText.delete_sql)
-    static let list = statement("list", EmbeddedText.list_sql)
-    static let modelAdd = statement("model-add", EmbeddedText.model_add_sql)
-    static let modelDrop = statement("model-drop", EmbeddedText.model_drop_sql)
-    static let modelList = statement("model-list", EmbeddedText.model_list_sql)
-    static let modelProgress = statement("model-progress", EmbeddedText.model_progress_sql)
-    static let noteJob = statement("note-job", EmbeddedText.note_job_sql)
-    static let read = statement("read", EmbeddedText.read_sql)
-    static let scope = statement("scope", EmbeddedText.scope_sql)
-    static let searchPgvector = statement("search-pgvector", EmbeddedText.search_pgvector_sql)
-    static let searchText = statement("search-text", EmbeddedText.search_text_sql)
-    static let vectorsList = statement("vectors-list", EmbeddedText.vectors_list_sql)
-    static let vectorsRead = statement("vectors-read", EmbeddedText.vectors_read_sql)
-    static let vectorsSave = statement("vectors-save", EmbeddedText.vectors_save_sql)
-
-    private static func statement(_ name: String, _ text: String) -> PostgresStatement {
-        PostgresStatement(name: "memory-\(name)", sql: text)
-    }
-}

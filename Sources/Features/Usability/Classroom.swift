@@ -121,7 +121,7 @@ package struct Classrooms: Sendable {
     }
 
     package func list(matching text: String, atMost limit: Int) async throws -> (entries: [Entry], total: Int) {
-        let rows = try await pool.execute(PageSQL.classes, [teacher, .text(text), .int32(Int32(limit))])
+        let rows = try await pool.execute(SQL.pageClasses, [teacher, .text(text), .int32(Int32(limit))])
         let entries = try rows.map {
             try Entry(
                 id: $0.get(0), title: $0.get(1), teacher: $0.get(2), hasToken: $0.get(3), waiting: $0.get(4),
@@ -134,7 +134,7 @@ package struct Classrooms: Sendable {
     package func read(_ id: String, _ view: Classroom.View) async throws -> Classroom? {
         let key = PostgresValue.text(id)
         let all = try await pool.pipeline(
-            [(PageSQL.begin, []), (PageSQL.class, [key, teacher])] + statements(key, view))
+            [(SQL.pageBegin, []), (SQL.pageClass, [key, teacher])] + statements(key, view))
         guard let row = all[1].first else { return nil }
         var room = try Classroom(id, row)
         let rows = Array(all.dropFirst(2))
@@ -158,7 +158,7 @@ package struct Classrooms: Sendable {
             guard let at = try rows[0].single().get(0, as: PostgresTimestamp?.self) else { break }
             (room.at, room.nextSnapshot) = (at, try rows[0].single().get(1, as: PostgresTimestamp?.self))
             let values = [key, .timestamp(at)]
-            let parts = try await pool.pipeline([(PageSQL.snapshotLearners, values), (PageSQL.snapshotHeat, values)])
+            let parts = try await pool.pipeline([(SQL.pageSnapshotLearners, values), (SQL.pageSnapshotHeat, values)])
             room.learners = try parts[0].map(Classroom.Learner.init)
             room.heat = try parts[1].map(Classroom.Heat.init)
         }
@@ -170,14 +170,14 @@ package struct Classrooms: Sendable {
         case .summary: []
         case .now:
             [
-                (PageSQL.feed, [key]), (PageSQL.learners, [key, .null]), (PageSQL.heat, [key]),
-                (PageSQL.elsewhere, [key]),
+                (SQL.pageFeed, [key]), (SQL.pageLearners, [key, .null]), (SQL.pageHeat, [key]),
+                (SQL.pageElsewhere, [key]),
             ]
         case .history(let before, let limit):
-            [(PageSQL.history, [key, .int64(before), .int32(Int32(limit))]), (PageSQL.ratings, [key])]
+            [(SQL.pageHistory, [key, .int64(before), .int32(Int32(limit))]), (SQL.pageRatings, [key])]
         case .learner(let learner):
-            [PageSQL.learnerAlerts, PageSQL.learners, PageSQL.events].map { ($0, [key, .text(learner)]) }
-        case .snapshot(let at): [(PageSQL.snapshot, [key, .timestamp(at)])]
+            [SQL.pageLearnerAlerts, SQL.pageLearners, SQL.pageEvents].map { ($0, [key, .text(learner)]) }
+        case .snapshot(let at): [(SQL.pageSnapshot, [key, .timestamp(at)])]
         }
     }
 
@@ -185,7 +185,7 @@ package struct Classrooms: Sendable {
     package func answer(_ alert: Int64, _ answer: String, by actor: String, note: String) async throws
         -> (classID: String, isChanged: Bool)?
     {
-        try await pool.execute(PageSQL.answer, [.int64(alert), teacher, .text(answer), .text(actor), .text(note)]).first
+        try await pool.execute(SQL.pageAnswer, [.int64(alert), teacher, .text(answer), .text(actor), .text(note)]).first
             .map { try (classID: $0.get(0), isChanged: $0.get(1)) }
     }
 }
@@ -195,27 +195,5 @@ extension PostgresRow {
     fileprivate func list<Element: Decodable>(_ column: Int) throws -> [Element] {
         guard let json = try get(column, as: String?.self) else { return [] }
         return try JSONDecoder().decode([Element].self, from: Data(json.utf8))
-    }
-}
-
-private enum PageSQL {
-    static let answer = statement("answer", EmbeddedText.page_answer_sql)
-    static let begin = statement("begin", EmbeddedText.page_begin_sql)
-    static let `class` = statement("class", EmbeddedText.page_class_sql)
-    static let classes = statement("classes", EmbeddedText.page_classes_sql)
-    static let elsewhere = statement("elsewhere", EmbeddedText.page_elsewhere_sql)
-    static let events = statement("events", EmbeddedText.page_events_sql)
-    static let feed = statement("feed", EmbeddedText.page_feed_sql)
-    static let heat = statement("heat", EmbeddedText.page_heat_sql)
-    static let history = statement("history", EmbeddedText.page_history_sql)
-    static let learnerAlerts = statement("learner-alerts", EmbeddedText.page_learner_alerts_sql)
-    static let learners = statement("learners", EmbeddedText.page_learners_sql)
-    static let ratings = statement("ratings", EmbeddedText.page_ratings_sql)
-    static let snapshotHeat = statement("snapshot-heat", EmbeddedText.page_snapshot_heat_sql)
-    static let snapshotLearners = statement("snapshot-learners", EmbeddedText.page_snapshot_learners_sql)
-    static let snapshot = statement("snapshot", EmbeddedText.page_snapshot_sql)
-
-    private static func statement(_ name: String, _ text: String) -> PostgresStatement {
-        PostgresStatement(name: "usability-page-\(name)", sql: text)
     }
 }

@@ -18,7 +18,7 @@ struct Member: Equatable {
     /// The last assessment, if it raises, strengthens or ends an alert.
     private var decision: Detector.Assessment?
 
-    /// Reads a row of members-lock.sql.
+    /// Reads a row of `SQL.membersLock`.
     init(_ row: PostgresRow) throws {
         func time(_ column: Int) throws -> Milliseconds { try row.get(column, as: PostgresTimestamp.self).milliseconds }
         id = try ID(classID: row.get(0), learner: row.get(1))
@@ -46,7 +46,7 @@ struct Member: Equatable {
         (score, reason) = (assessment.score, assessment.signals.first?.text)
     }
 
-    /// The parameters of members-add.sql and members-lock.sql. All transactions lock in this order, so they cannot deadlock.
+    /// The parameters of `SQL.membersAdd` and `SQL.membersLock`. All transactions lock in this order, so they cannot deadlock.
     static func parameters(_ ids: some Sequence<ID>, assumesConsent: Bool) -> [PostgresValue] {
         let sorted = Set(ids).sorted()
         return [.textArray(sorted.map(\.classID)), .textArray(sorted.map(\.learner)), .bool(assumesConsent)]

@@ -55,35 +55,6 @@ package struct UsabilityStore: Sendable {
     }
 }
 
-enum SQL {
-    static let alertEnd = statement("alert-end", EmbeddedText.alert_end_sql)
-    static let alertRaise = statement("alert-raise", EmbeddedText.alert_raise_sql)
-    static let alertUpdate = statement("alert-update", EmbeddedText.alert_update_sql)
-    static let alertsOpen = statement("alerts-open", EmbeddedText.alerts_open_sql)
-    static let begin = statement("begin", EmbeddedText.begin_sql)
-    static let classList = statement("class-list", EmbeddedText.class_list_sql)
-    static let classSet = statement("class-set", EmbeddedText.class_set_sql)
-    static let classesAdd = statement("classes-add", EmbeddedText.classes_add_sql)
-    static let cohortsUpdate = statement("cohorts-update", EmbeddedText.cohorts_update_sql)
-    static let consentSet = statement("consent-set", EmbeddedText.consent_set_sql)
-    static let eventsAdd = statement("events-add", EmbeddedText.events_add_sql)
-    static let eventsDrop = statement("events-drop", EmbeddedText.events_drop_sql)
-    static let forget = statement("forget", EmbeddedText.forget_sql)
-    static let membersAdd = statement("members-add", EmbeddedText.members_add_sql)
-    static let membersLock = statement("members-lock", EmbeddedText.members_lock_sql)
-    static let membersSave = statement("members-save", EmbeddedText.members_save_sql)
-    static let membersSilent = statement("members-silent", EmbeddedText.members_silent_sql)
-    static let partitionsAdd = statement("partitions-add", EmbeddedText.partitions_add_sql)
-    static let prune = statement("prune", EmbeddedText.prune_sql)
-    static let pruned = statement("pruned", EmbeddedText.pruned_sql)
-    static let rate = statement("rate", EmbeddedText.rate_sql)
-    static let reviewBegin = statement("review-begin", EmbeddedText.review_begin_sql)
-
-    private static func statement(_ name: String, _ text: String) -> PostgresStatement {
-        PostgresStatement(name: "usability-\(name)", sql: text)
-    }
-}
-
 extension PostgresTimestamp {
     init(milliseconds: Milliseconds) { self.init(microsecondsSinceUnixEpoch: milliseconds * 1_000) }
 

@@ -54,7 +54,7 @@ struct LedgerWatch: Sendable {
     }
 
     private func read(_ store: FleetStore) async throws -> LedgerSnapshot {
-        if case .behind = try await store.schemaStatus() {
+        if try await store.schemaStatus().needsMigration {
             throw WatchFault("its schema is missing or out of date; run: gaia migrate")
         }
         var snapshot = LedgerSnapshot(

@@ -12,20 +12,23 @@ enum DatabaseChecks {
     private static func schema(_ database: DatabaseState) -> [Finding] {
         switch database.schema {
         case .current: []
-        case .behind(let version, let needed):
+        case .empty:
             [
                 Finding(
-                    .schemaBehind, "database",
-                    version == 0
-                        ? "The database has no schema for the fleet."
-                        : "The schema has version \(version), but this program needs version \(needed).",
+                    .schemaBehind, "database", "The database has no schema for the fleet.",
                     remedy: "run gaia migrate as the owner of the schema")
             ]
-        case .ahead(let version, let known):
+        case .behind(let names):
+            [
+                Finding(
+                    .schemaBehind, "database", "The schema is older than this program's: \(names.joined(separator: ", ")).",
+                    remedy: "run gaia migrate as the owner of the schema")
+            ]
+        case .ahead(let names):
             [
                 Finding(
                     .schemaAhead, "database",
-                    "The schema has version \(version), but this program knows version \(known).",
+                    "The schema is newer than this program's: \(names.joined(separator: ", ")).",
                     remedy: "upgrade this program; until then it keeps working, because newer schemas are compatible")
             ]
         }

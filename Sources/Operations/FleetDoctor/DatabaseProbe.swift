@@ -43,9 +43,9 @@ struct DatabaseProbe: Sendable {
         var state = DatabaseState(
             target: configuration.target, server: try await readServer(pool, &notChecked), schema: schema)
         state.standbys = try await readStandbys(pool, &notChecked)
-        if case .behind(version: 0, _) = schema { return state }
+        if schema == .empty { return state }
         state.roles = try await readRoles(pool)
-        if case .behind = schema { return state }
+        if schema.needsMigration { return state }
         if state.server.isStandby {
             notChecked.append("workers and dispatchers: a standby cannot tell which of them run")
         } else {
@@ -123,18 +123,5 @@ struct DatabaseProbe: Sendable {
             asking: live.filter { $0.pullStatus == "waiting" }.map(\.name),
             pullWorkers: live.count { $0.mode == .pull }, pullSubsystems: Set(overview.pulled.keys),
             stuck: overview.stuck)
-    }
-}
-
-/// The SQL statements. Each has its own file.
-private enum SQL {
-    static let server = statement("server", EmbeddedText.server_sql)
-    static let readOnly = statement("read-only", EmbeddedText.read_only_sql)
-    static let standbys = statement("standbys", EmbeddedText.standbys_sql)
-    static let roles = statement("roles", EmbeddedText.roles_sql)
-    static let overdue = statement("overdue", EmbeddedText.overdue_sql)
-
-    private static func statement(_ name: String, _ text: String) -> PostgresStatement {
-        PostgresStatement(name: "gaia-doctor-\(name)", sql: text)
     }
 }

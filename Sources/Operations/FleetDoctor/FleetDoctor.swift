@@ -16,7 +16,7 @@ import PostgresClient
 ///
 /// The probes only read, and list what they could not check. The checks are pure functions from the snapshot to findings, one
 /// file for each group. They compare the deployment with ``FleetBroker/topology(subsystems:)``, ``BrokerDefinitions/Role`` and
-/// ``FleetStore/schemaStatus()``.
+/// ``FleetStore/schemaStatus(_:)``.
 package struct FleetDoctor: Sendable {
     private let configuration: DoctorConfiguration
     private let logger: Logger

@@ -61,7 +61,7 @@ extension FleetConfiguration {
             _ = try await probe.connect()
             await probe.close()
             return try await withStore(name) { store in
-                if case .behind = try await store.schemaStatus() {
+                if try await store.schemaStatus().needsMigration {
                     throw LedgerUnavailable(description: "the database has no current schema; run: gaia migrate")
                 }
                 return try await question(store)

@@ -12,26 +12,35 @@ struct MigrateCommand: AsyncParsableCommand {
         commandName: "migrate",
         abstract: "Create the database schema or bring it up to date.",
         discussion: """
-            You can run it at any time, even several times at once. All steps run in one transaction. Afterwards it can read the \
-            whole ledger to validate new constraints. That takes minutes for a large ledger, but the fleet keeps working.
+            You can run it at any time, even several times at once. All changes are one transaction. It creates the tables of \
+            the features that are on, and applies functions that have changed. It keeps the functions of a newer program.
             """)
 
     @OptionGroup var settings: SettingsOptions
+    @Flag(help: "Replace the functions of a newer program with those of this one, after you have rolled back a release.")
+    var revertFunctions = false
 
     func run() async throws {
         try await report {
             let definitions = try await BuiltInSubsystems.withDefinitions { $0 }
             // Reading a large ledger takes longer than the normal statement timeout.
-            let steps = try await settings.load().withStore("gaia migrate", statementTimeout: .zero) { store in
-                let steps = try await store.migrate()
+            try await settings.load().withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
+                let schemas = Schema.all
+                let isNew = try await store.schemaStatus() == .empty
+                let applied = try await store.migrate(schemas, revertsFunctions: revertFunctions)
                 // Register the types, so that a misspelt one is rejected even before the first worker starts.
-                if !steps.isEmpty { try await store.remember(definitions) }
+                if !applied.isEmpty { try await store.remember(definitions) }
                 // A new ledger records where it is, so that restoring even its first backup is noticed.
-                if steps.first == Migration.all.first { try await store.checkTimeline() }
-                return steps
+                if isNew, !applied.isEmpty { try await store.checkTimeline() }
+                for name in applied { Terminal.print("applied \(name)") }
+                if case .ahead(let names) = try await store.schemaStatus(schemas) {
+                    Terminal.print(
+                        "kept the functions of a newer program (\(names.joined(separator: ", "))); to replace them: --revert-functions"
+                    )
+                } else if applied.isEmpty {
+                    Terminal.print("the schema is up to date")
+                }
             }
-            for step in steps { Terminal.print("applied \(step.version) \(step.name)") }
-            if steps.isEmpty { Terminal.print("the schema is up to date") }
         }
     }
 }

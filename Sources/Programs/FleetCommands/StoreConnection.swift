@@ -5,8 +5,8 @@ import PostgresClient
 
 extension FleetStore {
     /// - Throws: ``ProcessFailure`` if `gaia migrate` must run first.
-    func requireSchema() async throws {
-        guard case .behind = try await schemaStatus() else { return }
+    func requireSchema(_ schemas: [Schema] = [.engine]) async throws {
+        guard try await schemaStatus(schemas).needsMigration else { return }
         throw ProcessFailure(.unavailable, "the database has no current schema; run: gaia migrate")
     }
 }

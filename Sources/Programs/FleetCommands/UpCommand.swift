@@ -35,7 +35,7 @@ extension FleetConfiguration {
         let configuration = try dispatcher(name: nil)
         let steps = try await withStore("gaia up") { try await $0.migrate() }
         let ready = ReadyBanner(
-            lines: steps.map { "schema: applied \($0.version) \($0.name)" as PrintableText } + introduction,
+            lines: steps.map { "schema: applied \($0)" as PrintableText } + introduction,
             last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 4)
         let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
         let exporter = try tracing("fleet", configuration.name, registry)

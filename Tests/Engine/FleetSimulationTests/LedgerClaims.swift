@@ -1,7 +1,7 @@
 import FleetModel
 import FleetStore
 
-/// One received job, as input for claim.sql and classify.sql.
+/// One received job, as input for `SQL.claim` and `SQL.classify`.
 struct ClaimQuestion: Sendable {
     var key: Int
     var content: JobContent
@@ -25,7 +25,7 @@ enum ModelAnswer: Sendable, Equatable {
 }
 
 extension LedgerModel {
-    /// claim.sql. Jobs that must still be classified get nil.
+    /// `SQL.claim`. Jobs that must still be classified get nil.
     mutating func claim(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer?] {
         guard isLive(owner) else { return questions.map { _ in nil } }
         var answers: [ModelAnswer?] = []
@@ -133,7 +133,7 @@ extension LedgerModel {
 
     private func nextToken(_ old: JobRow) -> Int64 { mutants.contains(.tokenNotRaised) ? old.token : old.token + 1 }
 
-    /// classify.sql
+    /// `SQL.classify`
     mutating func classify(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer] {
         let isMe = isLive(owner)
         var answers: [ModelAnswer] = []
@@ -192,7 +192,7 @@ extension LedgerModel {
         }
     }
 
-    /// refuse.sql: discards the job of a message that no worker can run.
+    /// `SQL.refuse`: discards the job of a message that no worker can run.
     ///
     /// - Returns: how the job ended; nil if the ledger does not have the job, or if the job is not due now.
     mutating func refuse(_ key: Int, _ content: JobContent, replyTo: Int?) -> (state: JobState, attempt: Int)? {
@@ -220,13 +220,13 @@ extension LedgerModel {
         }
     }
 
-    /// owned.sql
+    /// `SQL.owned`
     func owned(_ keys: [Int], by owner: WorkerEpoch) -> [(key: Int, token: Int64)] {
         keys.compactMap { key in jobs[key].flatMap { $0.state == .running && $0.owner == owner ? (key, $0.token) : nil }
         }
     }
 
-    /// disown.sql
+    /// `SQL.disown`
     mutating func disown(_ claims: [(key: Int, token: Int64)]) {
         for (key, token) in claims where jobs[key]?.state == .running && jobs[key]?.token == token {
             jobs[key]?.state = .queued
@@ -235,14 +235,14 @@ extension LedgerModel {
         }
     }
 
-    /// run-alone.sql
+    /// `SQL.runAlone`
     mutating func runAlone(_ key: Int, token: Int64) -> Bool {
         guard let row = jobs[key], row.token == token, row.state == .running else { return false }
         jobs[key]?.isAlone = true
         return true
     }
 
-    /// cancelled-jobs.sql
+    /// `SQL.cancelledJobs`
     func cancelledJobs(_ owner: WorkerEpoch) -> [Int] {
         cancellations.sorted().filter { jobs[$0]?.state == .running && jobs[$0]?.owner == owner }
     }

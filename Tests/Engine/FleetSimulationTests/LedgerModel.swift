@@ -118,13 +118,13 @@ extension LedgerModel {
         return row.epoch == owner.epoch && !row.isGone
     }
 
-    /// register-worker.sql
+    /// `SQL.registerWorker`
     mutating func register(lease: Int64) -> WorkerEpoch {
         workers.append(WorkerRow(leaseUntil: now + lease, lease: lease, renewedAt: now))
         return WorkerEpoch(worker: Int64(workers.count), epoch: 1)
     }
 
-    /// renew-worker.sql
+    /// `SQL.renewWorker`
     mutating func renew(_ owner: WorkerEpoch, lease: Int64) -> Bool {
         guard mayRenew(owner) else { return false }
         renew(owner.worker, lease)
@@ -141,7 +141,7 @@ extension LedgerModel {
         workers[Int(worker) - 1].renewedAt = now
     }
 
-    /// begin-epoch.sql
+    /// `SQL.beginEpoch`
     mutating func beginEpoch(worker id: Int64, lease: Int64) -> WorkerEpoch {
         workers[Int(id) - 1].isGone = false
         renew(id, lease)
@@ -149,7 +149,7 @@ extension LedgerModel {
         return WorkerEpoch(worker: id, epoch: workers[Int(id) - 1].epoch)
     }
 
-    /// release-worker.sql
+    /// `SQL.releaseWorker`
     mutating func release(_ owner: WorkerEpoch) {
         guard let row = worker(owner.worker), row.epoch == owner.epoch, !row.isGone else { return }
         workers[Int(owner.worker) - 1].isGone = true
@@ -163,7 +163,7 @@ extension LedgerModel {
         sweepLocks()
     }
 
-    /// worker-liveness.sql
+    /// `SQL.workerLiveness`
     func workerLiveness() -> [WorkerLiveness] {
         workers.enumerated().filter { !$1.isGone }.map { index, row in
             let worker = Int64(index + 1)
@@ -178,7 +178,7 @@ extension LedgerModel {
         row.renewedAt <= startedAt && startedAt <= now && !mutants.contains(.restartEndsEpochs)
     }
 
-    /// end-epoch.sql
+    /// `SQL.endEpoch`
     mutating func endEpoch(of owner: WorkerEpoch, since renewal: PostgresTimestamp?, term: Int64) -> Bool {
         guard let row = worker(owner.worker), isLive(owner), leads(term),
             row.time == renewal || livenessLocks[owner.worker] == nil
@@ -188,7 +188,7 @@ extension LedgerModel {
         return true
     }
 
-    /// orphaned.sql
+    /// `SQL.orphaned`
     mutating func releaseOrphans(term: Int64) -> Int {
         guard leads(term), !mutants.contains(.orphansForgotten) else { return 0 }
         var count = 0
@@ -204,14 +204,14 @@ extension LedgerModel {
 
     // MARK: Leadership
 
-    /// begin-term.sql
+    /// `SQL.beginTerm`
     mutating func beginTerm() -> Int64 {
         if !mutants.contains(.termNotRaised) || term == 0 { term += 1 }
         termRenewedAt = now
         return term
     }
 
-    /// renew-term.sql
+    /// `SQL.renewTerm`
     mutating func renewTerm(_ term: Int64) -> Bool {
         guard leads(term) else { return false }
         termRenewedAt = now

@@ -1,7 +1,7 @@
 import FleetModel
 import FleetStore
 
-/// The settlement of an attempt, as input for complete.sql.
+/// The settlement of an attempt, as input for `SQL.complete`.
 struct ModelCompletion: Sendable {
     var key: Int
     var token: Int64
@@ -30,7 +30,7 @@ enum ModelScheduling: Sendable, Equatable {
 extension LedgerModel {
     // MARK: Completing
 
-    /// complete.sql and waiters.sql, one transaction.
+    /// `SQL.complete` and `SQL.waiters`, one transaction.
     mutating func complete(_ completions: [ModelCompletion]) -> [ModelCompletionAnswer] {
         var answers: [ModelCompletionAnswer] = []
         for completion in completions {
@@ -95,14 +95,14 @@ extension LedgerModel {
         }
     }
 
-    /// read-back.sql: reads what an earlier try wrote with this token.
+    /// `SQL.readBack`: reads what an earlier try wrote with this token.
     func readBack(_ completion: ModelCompletion) -> JobRow? {
         guard let row = jobs[completion.key], row.owner != nil, row.token == completion.token, row.state != .running
         else { return nil }
         return row
     }
 
-    /// answered.sql
+    /// `SQL.answered`
     mutating func answered(_ key: Int, _ replyTo: Int) {
         waiters[key].remove(replyTo)
         if scheduledJobs[key]?.reason == .recheck { scheduledJobs[key] = nil }
@@ -110,7 +110,7 @@ extension LedgerModel {
 
     // MARK: Scheduled jobs
 
-    /// schedule.sql and compare.sql, or gaia.enqueue
+    /// `SQL.schedule` and `SQL.compare`, or gaia.enqueue
     mutating func schedule(
         _ key: Int, _ content: JobContent, replyTo: Int?, delay: Int64, attemptsMax: Int = 0, isBySQL: Bool = false
     ) -> ModelScheduling {
@@ -123,7 +123,7 @@ extension LedgerModel {
         return .scheduled
     }
 
-    /// due.sql
+    /// `SQL.due`
     func due() -> [ModelDue] {
         var due: [ModelDue] = []
         for key in scheduledJobs.indices {
@@ -138,7 +138,7 @@ extension LedgerModel {
         return due.sorted { ($0.dueAt, $0.key) < ($1.dueAt, $1.key) }
     }
 
-    /// normalise.sql
+    /// `SQL.normalise`
     ///
     /// - Returns: the jobs that can be published.
     mutating func normalise(_ due: [ModelDue], term: Int64) -> [ModelDue] {
@@ -154,12 +154,12 @@ extension LedgerModel {
         return sealed
     }
 
-    /// next-due.sql
+    /// `SQL.nextDue`
     func nextDue() -> Int64? {
         scheduledJobs.compactMap { $0?.reason == .answer ? nil : $0?.dueAt }.min().map { $0 - now }
     }
 
-    /// staged.sql
+    /// `SQL.staged`
     ///
     /// - Returns: the number of deleted rows.
     mutating func staged(_ deliveries: [ModelDue], term: Int64) -> Int {
@@ -187,7 +187,7 @@ extension LedgerModel {
 
     // MARK: Results that the leader publishes
 
-    /// results-due.sql
+    /// `SQL.resultsDue`
     func dueResults(term: Int64) -> [ModelResult] {
         scheduledJobs.indices.compactMap { key in
             guard leads(term), let row = scheduledJobs[key], row.reason == .answer, row.dueAt <= now,
@@ -198,7 +198,7 @@ extension LedgerModel {
         }
     }
 
-    /// results-published.sql
+    /// `SQL.resultsPublished`
     mutating func published(_ results: [ModelResult], term: Int64) {
         for result in results where leads(term) {
             guard let row = scheduledJobs[result.key], row.reason == .answer, row.dueAt == result.dueAt else {
@@ -227,7 +227,7 @@ extension LedgerModel {
     }
 }
 
-/// A row of results-due.sql.
+/// A row of `SQL.resultsDue`.
 struct ModelResult: Sendable {
     let key: Int
     let dueAt: Int64

@@ -4,69 +4,121 @@ import Testing
 
 @Suite("Migrations")
 struct MigrationTests {
-    private static let latest = Migration.all.map(\.version).max() ?? 0
+    /// The schema of a feature, with these definitions.
+    private static func toy(_ functions: String...) -> Schema {
+        Schema(name: "toy", namespace: "toy", tables: "create table toy.thing (id integer);", functions: functions)
+    }
 
-    private static func tables(_ ledger: Ledger) async throws -> Int {
-        let statement = PostgresStatement(
-            name: "test-tables", sql: "select count(*) from information_schema.tables where table_schema = 'gaia'")
+    private static func answer(_ value: Int, returns type: String = "integer") -> String {
+        "create or replace function toy.answer() returns \(type) language sql as $$ select \(value) $$;"
+    }
+
+    private static func number(_ sql: String, _ ledger: Ledger) async throws -> Int {
+        let statement = PostgresStatement(name: "test-\(sql.hashValue)", sql: "select (\(sql))::int8")
         return try await ledger.pool.execute(statement).single().get(0)
     }
 
-    @Test("If eight processes migrate at once, one applies all steps and the others find nothing to do")
+    @Test("If eight processes migrate at once, one applies all schemas and the others find nothing to do")
     func together() async throws {
+        let schemas = [.engine, Self.toy()]
         try await Ledger.with(migrated: false) { ledger in
-            #expect(try await ledger.store.schemaStatus() == .behind(version: 0, needed: Self.latest))
-            let taken = try await withThrowingTaskGroup(of: [Migration].self) { group in
-                for _ in 0..<8 { group.addTask { try await ledger.store.migrate() } }
-                return try await group.reduce(into: [[Migration]]()) { $0.append($1) }
+            #expect(try await ledger.store.schemaStatus() == .empty)
+            let taken = try await withThrowingTaskGroup(of: [String].self) { group in
+                for _ in 0..<8 { group.addTask { try await ledger.store.migrate(schemas) } }
+                return try await group.reduce(into: [[String]]()) { $0.append($1) }
             }
-            #expect(taken.filter { !$0.isEmpty } == [Migration.all])
-            #expect(try await ledger.store.schemaStatus() == .current(version: Self.latest))
-            let rows = try await ledger.pool.execute(
-                PostgresStatement(name: "test-steps", sql: "select version from gaia.migration order by 1"))
-            #expect(try rows.map { try $0.get(0, as: Int32.self) } == Migration.all.map(\.version))
-            #expect(try await ledger.store.migrate() == [])
+            #expect(taken.filter { !$0.isEmpty } == [["engine", "toy"]])
+            #expect(try await ledger.store.schemaStatus(schemas) == .current)
+            #expect(try await Self.number("select count(*) from gaia.migration", ledger) == 2)
+            #expect(try await ledger.store.migrate(schemas) == [])
         }
     }
 
-    @Test("If a step fails, the steps before it are rolled back too")
+    @Test("If a schema fails, the schemas before it are rolled back too")
     func failing() async throws {
         try await Ledger.with(migrated: false) { (ledger: Ledger) async throws -> Void in
-            let broken = Migration(version: 99, name: "broken", sql: "create table gaia.half (); select 1 / 0;")
-            let error = await #expect(throws: PostgresError.self) {
-                try await ledger.store.migrate(Migration.all + [broken])
-            }
+            let broken = Self.toy("select 1 / 0;")
+            let error = await #expect(throws: PostgresError.self) { try await ledger.store.migrate([.engine, broken]) }
             #expect(error?.sqlState == "22012")
-            #expect(try await ledger.store.schemaStatus() == .behind(version: 0, needed: Self.latest))
-            #expect(try await Self.tables(ledger) == 0)
-            #expect(try await ledger.store.migrate() == Migration.all)
-            await #expect(throws: PostgresError.self) { try await ledger.store.migrate(Migration.all + [broken]) }
-            #expect(try await ledger.store.schemaStatus() == .current(version: Self.latest))
+            #expect(try await ledger.store.schemaStatus() == .empty)
+            #expect(try await Self.number("select count(*) from pg_tables where schemaname = 'gaia'", ledger) == 0)
+            #expect(try await ledger.store.migrate([.engine]) == ["engine"])
+            await #expect(throws: PostgresError.self) { try await ledger.store.migrate([.engine, broken]) }
+            #expect(try await ledger.store.schemaStatus([.engine, broken]) == .behind(["toy"]))
         }
     }
 
-    @Test("A program starts with a newer schema; with a missing schema it fails and says what to run")
+    @Test("Without a schema a program does not start, and says what to run; the next migration adds only that schema")
     func readiness() async throws {
+        let schemas = [.engine, Self.toy()]
         try await Ledger.with(migrated: false) { ledger in
-            let error = await #expect(throws: NotReady.self) {
-                try await ledger.store.awaitReady(ledger.configuration, limit: .seconds(20), logger: Ledger.logger)
+            for count in 1...schemas.count {
+                let error = await #expect(throws: NotReady.self) { try await Self.start(schemas, ledger) }
+                #expect(error?.description.contains("run: gaia migrate") == true)
+                #expect(try await ledger.store.migrate(Array(schemas.prefix(count))) == [schemas[count - 1].name])
             }
-            #expect(error?.description.contains("run: gaia migrate") == true)
-            try await ledger.store.migrate()
-            try await ledger.store.awaitReady(ledger.configuration, limit: .seconds(20), logger: Ledger.logger)
-            try await ledger.pool.script("insert into gaia.migration (version, name) values (1000, 'later')")
-            #expect(try await ledger.store.schemaStatus() == .ahead(version: 1_000, known: Self.latest))
-            try await ledger.store.awaitReady(ledger.configuration, limit: .seconds(20), logger: Ledger.logger)
-            #expect(try await ledger.store.migrate() == [])
+            try await Self.start(schemas, ledger)
         }
     }
 
-    @Test("A schema with other migrations is refused, even if its version is high enough")
+    private static func start(_ schemas: [Schema], _ ledger: Ledger) async throws {
+        try await ledger.store.awaitReady(ledger.configuration, schemas: schemas, limit: .seconds(20), logger: Ledger.logger)
+    }
+
+    @Test("An older program starts with newer functions, and puts its own back only if asked")
+    func rollingDeploy() async throws {
+        let (old, new) = ([Self.toy(Self.answer(1))], [Self.toy(Self.answer(2))])
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate(old)
+            #expect(try await ledger.store.schemaStatus(new) == .behind(["toy"]))
+            #expect(try await ledger.store.migrate(new) == ["toy"])
+            #expect(try await ledger.store.schemaStatus(old) == .ahead(["toy"]))
+            try await Self.start(old, ledger)
+            #expect(try await ledger.store.migrate(old) == [])
+            #expect(try await Self.number("toy.answer()", ledger) == 2)
+            #expect(try await ledger.store.migrate(old, revertsFunctions: true) == ["toy"])
+            #expect(try await Self.number("toy.answer()", ledger) == 1)
+            #expect(try await ledger.store.schemaStatus(old) == .current)
+        }
+    }
+
+    @Test("A function is replaced in place; what was removed or has another signature is dropped")
+    func replacing() async throws {
+        let others = """
+            create or replace view toy.answers as select toy.answer();
+            create or replace function toy.note() returns trigger language plpgsql as $$ begin return new; end $$;
+            create or replace trigger noted before insert on toy.thing for each row execute function toy.note();
+            """
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy(Self.answer(1), others)])
+            let id = try await Self.number("'toy.answer'::regproc::oid", ledger)
+            try await ledger.store.migrate([Self.toy(Self.answer(2), others)])
+            #expect(try await Self.number("'toy.answer'::regproc::oid", ledger) == id)
+            try await ledger.store.migrate([Self.toy(Self.answer(3, returns: "bigint"))])
+            #expect(try await Self.number("toy.answer()", ledger) == 3)
+            #expect(try await Self.number("select count(*) from pg_proc where pronamespace = 'toy'::regnamespace", ledger) == 1)
+            #expect(try await Self.number("select count(*) from pg_views where schemaname = 'toy'", ledger) == 0)
+        }
+    }
+
+    @Test("The functions of the engine can be applied again")
+    func again() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script("update gaia.migration set functions_hash = 0")
+            #expect(try await ledger.store.migrate([.engine]) == ["engine"])
+            #expect(try await ledger.store.schemaStatus() == .current)
+        }
+    }
+
+    @Test("A database with other tables is refused, but comments can change")
     func incompatible() async throws {
-        try await Ledger.with { ledger in
-            try await ledger.pool.script("update gaia.migration set name = 'ledger' where version = 1")
-            await #expect(throws: NotReady.self) { try await ledger.store.schemaStatus() }
-            await #expect(throws: NotReady.self) { try await ledger.store.migrate() }
+        let commented = Schema(name: "toy", tables: "-- Things.\n\ncreate table toy.thing (id integer);")
+        let changed = Schema(name: "toy", tables: "create table toy.thing (id bigint);")
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy()])
+            #expect(try await ledger.store.schemaStatus([commented]) == .current)
+            await #expect(throws: NotReady.self) { try await ledger.store.schemaStatus([changed]) }
+            await #expect(throws: NotReady.self) { try await ledger.store.migrate([changed]) }
         }
     }
 
@@ -84,21 +136,8 @@ struct MigrationTests {
                 name: "test-unchecked",
                 sql: "select 1 from pg_constraint where connamespace = 'gaia'::regnamespace and not convalidated")
             #expect(try await ledger.pool.execute(unchecked).count == 2)
-            #expect(try await ledger.store.migrate() == [])
+            #expect(try await ledger.store.migrate([.engine]) == [])
             #expect(try await ledger.pool.execute(unchecked).isEmpty)
         }
     }
-
-    @Test("An existing schema gets only the new step")
-    func existing() async throws {
-        try await Ledger.with { ledger async throws in
-            let next = Migration(
-                version: Self.latest + 1, name: "next", sql: "alter table gaia.pause add column test integer")
-            #expect(try await ledger.store.migrate(Migration.all + [next]) == [next])
-            #expect(try await ledger.store.schemaStatus() == .ahead(version: next.version, known: Self.latest))
-        }
-    }
-
-    @Test("Steps are numbered from 1 without a gap")
-    func numbers() { #expect(Migration.all.map(\.version) == (1...Int32(Migration.all.count)).map { $0 }) }
 }

@@ -121,10 +121,14 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
     static let ofTheDatabase: [SeededFault] = [
         SeededFault(.schemaBehind) { deployment in
             try await deployment.roles.administer(
-                "delete from gaia.migration where version = (select max(version) from gaia.migration)")
+                "update gaia.migration set functions_hash = 0")
         },
         SeededFault(.schemaAhead) { deployment in
-            try await deployment.roles.administer("insert into gaia.migration (version, name) values (1000, 'later')")
+            try await deployment.roles.administer(
+                """
+                insert into gaia.migration (name, namespace, tables_hash, functions_hash, signatures)
+                select name, namespace, tables_hash, 0, signatures from gaia.migration
+                """)
         },
         SeededFault(.synchronousCommitOff) { deployment in
             try await deployment.roles.administer(

@@ -38,7 +38,7 @@ struct ClassReplay {
         }
 
         fileprivate mutating func assess(at now: Milliseconds, workingSince: Milliseconds?, isReview: Bool) {
-            // As in members-silent.sql.
+            // As in `SQL.membersSilent`.
             for index in detectors.indices where !isReview || now - detectors[index].history.activeAt > 30_000 {
                 let assessment = detectors[index].assess(at: now, workingSince: workingSince)
                 scores[index].set(assessment.score, at: now)
@@ -88,7 +88,7 @@ struct ClassReplay {
     }
 }
 
-/// The first answers to one item in all classes, as in cohorts-update.sql.
+/// The first answers to one item in all classes, as in `SQL.cohortsUpdate`.
 struct CohortReplay {
     private var learners: Set<Member.ID> = []
     private var durations: [Int] = []

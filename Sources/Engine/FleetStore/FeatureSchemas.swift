@@ -1,0 +1,26 @@
+extension Schema {
+    package static let all: [Schema] = [
+        .engine,
+        .web,
+        .pullWorkers,
+        .gateway,
+        .memory,
+        .usability,
+    ]
+
+    package static let web = Schema(name: "web", tables: EmbeddedText.web_tables_sql)
+
+    package static let pullWorkers = Schema(
+        name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
+        functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
+
+    package static let gateway = Schema(
+        name: "gateway", tables: EmbeddedText.gateway_tables_sql, functions: [EmbeddedText.gateway_functions_sql])
+
+    package static let memory = Schema(
+        name: "memory", tables: EmbeddedText.memory_tables_sql, functions: [EmbeddedText.memory_functions_sql])
+
+    package static let usability = Schema(
+        name: "usability", namespace: "usability", tables: EmbeddedText.usability_tables_sql,
+        functions: [EmbeddedText.usability_functions_sql])
+}

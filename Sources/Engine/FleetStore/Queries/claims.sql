@@ -1,0 +1,270 @@
+-- What a worker does with a delivery before and while its job runs: claim it, or find out why it cannot.
+
+-- name: claim
+-- Claims all jobs that can be claimed: new, queued, due again, or running in an epoch that has ended. A job without a row in the
+-- answer was not claimed; `SQL.classify` finds out why. That needs another statement, since this one still sees the old state of
+-- the table. Some jobs end when they are claimed, and come back with their final state: a cancelled job, a job that must not be
+-- repeated and lost its worker, and a job that lost its worker while it ran alone.
+-- $1 worker, $2 epoch; then one array per column, with one element per job
+with arrived as (
+    select a.*, exists (
+        select from gaia.cancellation c where c.subsystem = a.subsystem and c.key = a.key) as is_cancelled
+    from unnest(
+        $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
+        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[]
+    ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
+            deadline_ms, repeatable, backoff, urgent)
+), me as (
+    select id from gaia.worker where id = $1 and epoch = $2 and state <> 'gone'
+), taken as (
+    insert into gaia.job as j (
+        subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
+        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, finished_at,
+        errors)
+    select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
+        case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
+        sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent,
+        case when a.is_cancelled then now() end,
+        case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null))
+            else '[]' end
+    from arrived a, me
+    order by a.subsystem, a.key
+    on conflict (subsystem, key) do update
+    set state = gaia.claimed_state(j, excluded.state, $1, $2),
+        attempts_max = case when j.attempts_max = 0 then excluded.attempts_max else j.attempts_max end,
+        -- Two cases cost no attempt: this epoch claimed the job, but the answer was lost, so it did not run; or the job's worker
+        -- was lost. Lost workers are counted separately.
+        attempt = j.attempt + case when j.state = 'running' or excluded.state = 'cancelled' then 0 else 1 end,
+        token = greatest(j.token + 1, excluded.token),
+        worker = $1,
+        epoch = $2,
+        claimed_at = now(),
+        due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end),
+        not_before = null,
+        message_seen_at = null,
+        repeatable = excluded.repeatable,
+        alone = false,
+        crashes = case when j.state = 'running' and not (j.worker = $1 and j.epoch = $2) then gaia.crashes_of(j) else j.crashes end,
+        finished_at = case when gaia.claimed_state(j, excluded.state, $1, $2) <> 'running' then now() end,
+        errors = case
+            when gaia.claimed_state(j, excluded.state, $1, $2) <> 'running' or
+                j.state = 'running' and not (j.worker = $1 and j.epoch = $2)
+            then gaia.with_error(j.errors, gaia.error_of(
+                    j.subsystem, j.key, gaia.claimed_state(j, excluded.state, $1, $2), j.attempt, j.worker)
+                -- For gaia.crashes_of.
+                || jsonb_build_object('lost', j.worker || '/' || j.epoch))
+            else j.errors end
+    where j.type = excluded.type
+      and j.payload_hash = excluded.payload_hash
+      and (j.state = 'queued'
+        or (j.state in ('scheduled', 'retrying') and j.not_before <= now())
+        or (j.state = 'running' and (
+            (j.worker = $1 and j.epoch = $2)
+            or not exists (
+                select from gaia.worker w
+                where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))))
+    returning j.subsystem, j.key, j.attempt, j.attempts_max, j.token,
+        (extract(epoch from j.deadline_at - now()) * 1000)::int8 as deadline_ms, j.state,
+        (extract(epoch from now() - coalesce(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
+        case when j.state <> 'running' then ((j.errors -> -1) - array['at', 'lost'])::text end as error,
+        j.reply_to, j.correlation_id,
+        -- xmax is set on a row that was updated.
+        j.xmax = 0 as is_new
+), known as materialized (
+    select subsystem, key, reply_to, correlation_id from taken where not is_new
+), noted as (
+    -- A repeat has claimed the job. If this attempt is retried later, the repeat's delivery is acknowledged, and the first
+    -- delivery's scheduled row may be deleted when this attempt ends. So both reply queues are added as waiters.
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select t.subsystem, t.key, w.reply_to, coalesce(w.correlation_id, t.key)
+    from known t
+    join arrived a on a.subsystem = t.subsystem and a.key = t.key
+    cross join lateral (values (a.reply_to, a.correlation_id), (t.reply_to, t.correlation_id))
+        as w (reply_to, correlation_id)
+    where (a.reply_to, coalesce(a.correlation_id, a.key))
+        is distinct from (t.reply_to, coalesce(t.correlation_id, t.key))
+      and w.reply_to is not null
+    order by t.subsystem, t.key, w.reply_to, w.correlation_id
+    on conflict do nothing
+)
+select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error from taken;
+
+-- name: classify
+-- Finds out why jobs were not claimed. A repeat of a job that runs or waits is parked: its reply queue becomes a waiter, and a
+-- scheduled row takes the place of its delivery, which can then be acknowledged. The job's row is locked meanwhile, so either the
+-- owner's completion sees the waiter, or this statement sees the completion. If the hashes differ, it may still be the same job
+-- in another notation, or the old job's key may be free for this one: see `SQL.compare`.
+-- $1 worker, $2 epoch; $3… one array per column; $9 recheck after ms
+with arrived as (
+    select * from unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[])
+        as a (subsystem, key, type, payload, reply_to, correlation_id)
+), me as (
+    select id from gaia.worker where id = $1 and epoch = $2 and state <> 'gone'
+), seen as (
+    select j.subsystem, j.key, j.type, j.state, j.attempt, j.finished_at, j.output, j.errors, j.worker, j.epoch, j.not_before,
+        a.reply_to, a.correlation_id,
+        case
+            when j.type <> a.type
+                or coalesce(j.payload_hash <> sha256(convert_to(a.payload, 'UTF8')), j.payload <> a.payload)
+            then 'conflict'
+            when j.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then 'finished'
+            when not exists (select from me) then 'fenced'
+            -- From SQL; the dispatcher has not published it yet.
+            when j.payload_hash is null then 'waiting'
+            when j.state in ('scheduled', 'retrying') and j.not_before > now() then 'waiting'
+            when j.state = 'running' and exists (
+                select from gaia.worker w
+                where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
+            then 'running'
+            else 'takeable'
+        end as verdict
+    from gaia.job j
+    join arrived a on j.subsystem = a.subsystem and j.key = a.key
+    order by j.subsystem, j.key
+    for share of j
+), scheduled as (
+    insert into gaia.scheduled_job as g (subsystem, key, due_at, reason, worker, epoch)
+    select subsystem, key, case verdict when 'running' then now() + $9 * interval '1 millisecond' else coalesce(not_before, now()) end,
+        case when verdict = 'running' then 'recheck' when state = 'scheduled' then 'scheduled' else 'retry' end,
+        case verdict when 'running' then worker end, case verdict when 'running' then epoch end
+    from seen
+    where verdict in ('running', 'waiting')
+    order by subsystem, key
+    on conflict (subsystem, key) do update
+    -- If the job runs, an old row for a retry or a delayed job is obsolete, because the claim has added its waiters. It gets a
+    -- new time, so that `SQL.staged`, which deletes rows with the old time, leaves the recheck alone. If the job waits, this
+    -- delivery may come from the scheduled row itself, published just before the database's clock went back. Then the row is all
+    -- that is left of the message. Changing its time slightly keeps `SQL.staged` from deleting it.
+    set due_at = case excluded.reason when 'recheck' then excluded.due_at else g.due_at + interval '1 microsecond' end,
+        reason = case excluded.reason when 'recheck' then 'recheck' else g.reason end,
+        worker = case excluded.reason when 'recheck' then excluded.worker else g.worker end,
+        epoch = case excluded.reason when 'recheck' then excluded.epoch else g.epoch end
+    returning 1
+), parked as (
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select subsystem, key, reply_to, coalesce(correlation_id, key)
+    from seen
+    where verdict in ('running', 'waiting') and reply_to is not null
+      -- gaia.scheduled_job is locked first.
+      and (select count(*) from scheduled) >= 0
+    order by subsystem, key, reply_to, coalesce(correlation_id, key)
+    on conflict do nothing
+)
+select a.subsystem, a.key, coalesce(s.verdict, case when exists (select from me) then 'takeable' else 'fenced' end) as verdict,
+    s.type, s.state, s.attempt, s.finished_at, s.output, ((s.errors -> -1) - array['at', 'lost'])::text as error
+from arrived a
+left join seen s on s.subsystem = a.subsystem and s.key = a.key;
+
+-- name: impatient
+-- The rest of this transaction waits only a moment for a lock.
+select set_config('lock_timeout', '10ms', true);
+
+-- name: freeKeys
+-- $1 subsystems, $2 keys
+select gaia.free_keys($1, $2) as freed;
+
+-- name: compare
+-- Compares jobs with those that exist under their keys. If the type is the same but the payload's text differs, the stored
+-- payload is returned, since both may have the same content. If a job was discarded before it ran, its key is free for another
+-- job.
+-- $1 subsystems, $2 keys, $3 types, $4 payloads
+select w.position, j.state, j.type = w.type as same_type,
+    -- A job from SQL has no hash until its payload is normalised.
+    case when not coalesce(j.payload_hash = sha256(convert_to(w.payload, 'UTF8')), j.payload = w.payload) then j.payload
+        end as payload,
+    j.state = 'discarded' and j.claimed_at is null as is_free,
+    -- False if somebody changed the payload by hand.
+    coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound
+from gaia.job j
+join unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as w (subsystem, key, type, payload, position)
+  on j.subsystem = w.subsystem and j.key = w.key;
+
+-- name: confirmClaim
+-- Whether an attempt still owns its job: it has the current token, and its epoch has not ended.
+-- $1 subsystem, $2 key, $3 token, $4 worker, $5 epoch
+select from gaia.job j
+where j.subsystem = $1 and j.key = $2 and j.token = $3 and j.state = 'running' and j.worker = $4 and j.epoch = $5
+  and gaia.lock_lives(j.worker, j.epoch, null);
+
+-- name: progress
+-- Stores the progress of running jobs, each only if the token still owns the job.
+-- $1 subsystems, $2 keys, $3 tokens, $4 documents
+update gaia.job j set progress = p.document::jsonb || jsonb_build_object('at', gaia.time_text(now()))
+from (
+    select * from unnest($1::text[], $2::text[], $3::int8[], $4::text[]) as u (subsystem, key, token, document)
+    order by subsystem, key
+) p
+where j.subsystem = p.subsystem and j.key = p.key and j.token = p.token and j.state = 'running';
+
+-- name: runAlone
+-- The worker is about to run this job and nothing else. If the worker is lost now, the job is to blame.
+-- $1 subsystem, $2 key, $3 token
+update gaia.job set alone = true
+where subsystem = $1 and key = $2 and token = $3 and state = 'running'
+returning key;
+
+-- name: cancelledJobs
+-- The running jobs of a worker that were cancelled. Requests of the last minutes are enough, because each claim reads the
+-- requests too. The few requests are read first, then their jobs by key. With one join, PostgreSQL would read every job, because
+-- it made the plan while all tables were small.
+-- $1 worker, $2 epoch
+with requests as materialized (
+    select subsystem, key, reason
+    from gaia.cancellation
+    where requested_at > now() - interval '10 minutes'
+)
+select j.subsystem, j.key, c.reason
+from requests c
+cross join lateral (
+    select * from gaia.job where subsystem = c.subsystem and key = c.key offset 0
+) j
+where j.state = 'running' and j.worker = $1 and j.epoch = $2;
+
+-- name: wait
+-- Adds a waiter for the end of a job. The job's row is locked meanwhile, so either the job's completion sees the waiter, or this
+-- statement sees the completion. No row: there is no such job.
+-- $1 subsystem, $2 key, $3 reply-to, $4 correlation id
+with seen as (
+    select j.state from gaia.job j where j.subsystem = $1 and j.key = $2 for share of j
+), noted as (
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select $1, $2, $3, $4
+    where not exists (
+        select from seen where state in ('succeeded', 'discarded', 'cancelled', 'indeterminate'))
+    on conflict do nothing
+)
+select state from seen;
+
+-- name: unwait
+-- $1 subsystem, $2 key, $3 reply-to, $4 correlation id
+delete from gaia.waiter where subsystem = $1 and key = $2 and reply_to = $3 and correlation_id = $4;
+
+-- name: owned
+-- The tokens under which an epoch owns these jobs.
+-- $1 worker, $2 epoch, $3 subsystems, $4 keys
+select j.subsystem, j.key, j.token
+from unnest($3::text[], $4::text[]) as n (subsystem, key)
+cross join lateral (select * from gaia.job where subsystem = n.subsystem and key = n.key offset 0) j
+where j.state = 'running' and j.worker = $1 and j.epoch = $2;
+
+-- name: disown
+-- A worker that was cut off returned these messages and does not know whether it had claimed their jobs. Frees the jobs that it
+-- owns, and makes repeats that wait for them due.
+-- $1 subsystems, $2 keys, $3 tokens from `SQL.owned`
+with named as (
+    select * from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token) order by subsystem, key
+), freed as (
+    update gaia.job j
+    set state = 'queued', attempt = j.attempt - 1,
+        -- If this claim started the deadline, the next one starts it again.
+        deadline_at = nullif(j.deadline_at, j.claimed_at + j.deadline)
+    from named n
+    where j.subsystem = n.subsystem and j.key = n.key and j.state = 'running' and j.token = n.token
+    returning j.subsystem, j.key
+)
+update gaia.scheduled_job a
+set due_at = now()
+from (select * from freed order by subsystem, key) f
+where a.subsystem = f.subsystem and a.key = f.key and a.reason = 'recheck'
+returning a.key;

@@ -1,0 +1,123 @@
+-- Locks and limits that the fleet shares. The rules are in Schema/locks.sql and Schema/limits.sql.
+
+-- name: lockEnter
+-- Requests many locks in one call. If a lock is taken, the request joins its queue. A repeated request gets the same answer.
+-- $1 worker, $2 epoch, $3 names, $4 requests, $5 holders, $6 waits in ms (0: do not wait)
+select request, answer, token from gaia.lock_enter($1, $2, $3, $4, $5, $6);
+
+-- name: lockLook
+-- The state of requests that wait. $1 worker, $2 epoch, $3 names, $4 requests
+select request, answer, token from gaia.lock_look($1, $2, $3, $4);
+
+-- name: lockLeave
+-- Releases locks and withdraws requests. The next request gets the lock in the same transaction.
+-- $1 worker, $2 epoch, $3 names, $4 requests
+select request, answer, heir, heir_token from gaia.lock_leave($1, $2, $3, $4);
+
+-- name: lockTry
+-- Takes a lock if it is free, for a holder that is not a fleet worker. $1 name, $2 holder, $3 lease in ms
+select gaia.lock_try($1, $2, $3 * interval '1 millisecond') as token;
+
+-- name: lockQueue
+-- Joins the queue for a lock, for a holder that is not a fleet worker. $1 name, $2 holder, $3 lease in ms, $4 wait in ms
+select gaia.lock_queue($1, $2, $3 * interval '1 millisecond', $4 * interval '1 millisecond') as number;
+
+-- name: lockPoll
+-- Whether this request holds the lock now. $1 name, $2 number
+select gaia.lock_poll($1, $2) as held;
+
+-- name: lockRenew
+-- Renews the lease from now on. $1 name, $2 token, $3 lease in ms
+select gaia.lock_renew($1, $2, $3 * interval '1 millisecond') as held;
+
+-- name: lockRelease
+-- Releases a lock, or leaves its queue. $1 name, $2 token
+select gaia.lock_release($1, $2) as released;
+
+-- name: lockCheck
+-- Guards the transaction in which it runs: fails with SQLSTATE LK001 if the token is out of date. $1 name, $2 token
+select gaia.lock_check($1, $2);
+
+-- name: lockForce
+-- An operator takes a lock away. $1 name, $2 token, or null for any
+select f.token, f.holder, w.name as worker, f.acquired_at, f.heir_token, f.heir_holder
+from gaia.lock_force($1, $2) as f
+left join gaia.worker w on w.id = f.worker;
+
+-- name: lockList
+-- All locks with a row. If the holder is gone, the lock is free, and its row will be taken over or deleted.
+-- $1 a name, or null for all; $2 at most
+select l.name, l.token, l.holder, w.name as worker, l.acquired_at, coalesce(l.expires_at, w.lease_until) as until,
+    gaia.lock_lives(l.worker, l.epoch, l.expires_at) as live,
+    (select count(*) from gaia.lock_waiter q where q.name = l.name) as waiters
+from gaia.lock l
+left join gaia.worker w on w.id = l.worker
+where $1::text is null or l.name = $1
+order by l.name
+limit $2;
+
+-- name: limitRules
+-- The limits that each worker keeps in memory: the rules, and the closed names with the remaining time.
+-- $1 the most of each
+(select r.name, r.rate, r.burst, r.concurrency, null::float8 as closed_ms from gaia.limit_rule r order by r.name limit $1)
+union all
+(select c.name, null, null, null, (extract(epoch from c.until - clock_timestamp()) * 1000)::float8
+from gaia.limit_closed c where c.until > clock_timestamp() order by c.until desc limit $1);
+
+-- name: limitTake
+-- Units of rates for the jobs that wait in one worker.
+-- $1 worker, $2 epoch; one array per column: $3 name, $4 rule, $5 units that the first waiting job still needs,
+-- $6 how long it can wait in ms, $7 further units that are welcome, $8 units returned
+select name, answer, units, ahead_ms, rate, pause_ms from gaia.limit_take($1, $2, $3, $4, $5, $6, $7, $8);
+
+-- name: limitShare
+-- Permits for the jobs that run and wait in one worker.
+-- $1 worker, $2 epoch, $3 turn; one array per column: $4 name, $5 rule, $6 used, $7 wanted
+select name, answer, permits from gaia.limit_share($1, $2, $3, $4, $5, $6, $7);
+
+-- name: limitSet
+-- $1 name, $2 rate, $3 burst, $4 concurrency
+select gaia.limit_set($1, $2, $3, $4)::text;
+
+-- name: limitRemove
+-- $1 name
+select gaia.limit_remove($1) as removed;
+
+-- name: limitClose
+-- Closes names for a while. All calls use the same order, so that two of them cannot deadlock.
+-- $1 names, $2 for how many ms, $3 why
+select count(gaia.limit_close(c.name, c.pause_ms * interval '1 millisecond', $3)::text) as closed
+from (select * from unnest($1::text[], $2::int8[]) as c (name, pause_ms) order by 1) c;
+
+-- name: limitOpen
+-- $1 name
+select gaia.limit_open($1) as opened;
+
+-- name: limitList
+-- For `gaia limit list`: the limits, names that are closed, and the names in use that match a pattern.
+-- $1 the most rows
+with permit as (
+    select p.name, sum(p.held) filter (where gaia.lock_lives(p.worker, p.epoch, null)) as held,
+        sum(greatest(0, p.wanted - p.held)) filter (where gaia.lock_lives(p.worker, p.epoch, null)) as short
+    from gaia.limit_permit p
+    group by p.name
+), bucket as (
+    select b.name, b.rule, b.recent * exp(-least(600, greatest(0, extract(epoch from clock_timestamp() - b.at))) / 10) / 10 as used
+    from gaia.limit_bucket b
+), known as (
+    select r.name from gaia.limit_rule r
+    union select p.name from permit p
+    union select b.name from bucket b where b.used > 0.001
+    union select c.name from gaia.limit_closed c where c.until > clock_timestamp()
+)
+select k.name, r.rate, r.burst, r.concurrency, coalesce(p.held, 0)::int8 as held, coalesce(p.short, 0)::int8 as short,
+    coalesce(b.used, 0)::float8 as used,
+    case when c.until > clock_timestamp() then c.until end as closed_until,
+    case when c.until > clock_timestamp() then c.reason end as reason
+from known k
+left join gaia.limit_rule r on r.name = k.name
+left join permit p on p.name = k.name
+left join bucket b on b.name = k.name
+left join gaia.limit_closed c on c.name = k.name
+order by r.name is null, k.name
+limit $1;

@@ -1,0 +1,126 @@
+-- Schedules: the leader's ticks, and what operators do with schedules.
+
+-- name: cronDue
+-- Schedules that are due, with the local time of their zone. Those that the leader has not looked at for the longest time come first,
+-- so schedules that wait or catch up cannot starve others.
+-- $1 at most
+select name, expression, zone, type, catch_up, next_at, waits_for,
+    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
+    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
+from gaia.cron
+where next_at <= now() and not paused
+  and (retry_at is null or retry_at <= now()
+    or waits_for is not null and not gaia.is_unfinished(split_part(waits_for, '/', 1), substr(waits_for, strpos(waits_for, '/') + 1)))
+order by greatest(next_at, checked_at, retry_at)
+limit $1
+for no key update skip locked;
+
+-- name: cronTick
+-- $1 term, $2 name, $3 tick, $4 expression, $5 zone, $6 the following ticks in local time, $7 whether the schedule is hourly,
+-- $8 the most ticks that wait
+select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8);
+
+-- name: cronPut
+-- Adds or changes a schedule. Its due ticks stay unless its times change. A pause stays unless the leader made it because of a fault.
+-- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
+-- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
+-- $16 backoff, $17 urgent
+insert into gaia.cron as c (
+    name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
+    backoff, urgent)
+values (
+    $1, $2, $3, $4, $5, $6, $7, gaia.cron_moment(now(), $3, $8::text::timestamp, $9), $11, $12, $13, $14,
+    $15::int8 * interval '1 millisecond', $16, $17)
+on conflict (name) do update
+set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
+    catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
+    correlation_id = excluded.correlation_id, subject = excluded.subject, attempts_max = excluded.attempts_max,
+    deadline = excluded.deadline, backoff = excluded.backoff, urgent = excluded.urgent,
+    next_at = case when $10 then excluded.next_at else c.next_at end,
+    waits_for = case when not $10 and excluded.overlap = 'wait' then c.waits_for end,
+    retry_at = null,
+    paused = c.paused and c.fault is null,
+    last_pause = case when c.fault is null then c.last_pause end,
+    fault = null
+returning next_at, paused;
+
+-- name: cronLock
+-- Locks a schedule, and returns it like `SQL.cronDue`.
+-- $1 name
+select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
+    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
+    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
+from gaia.cron
+where name = $1
+for no key update;
+
+-- name: cronRetire
+-- Skips the due ticks of a schedule whose times are about to change. The caller has locked it.
+-- $1 name, $2 the ticks after the next one in local time, $3 whether the schedule is hourly
+select coalesce(sum(s.ticks), 0)::int8 as skipped
+from gaia.cron c, gaia.cron_ticks(c, $2::text[]::timestamp[], $3) t (ticks),
+    gaia.cron_skip_ticks(c, t.ticks, cardinality(t.ticks) - 1, 'changed', null) s
+where c.name = $1;
+
+-- name: cronRun
+-- $1 name, $2 id of the run, $3 whether to ignore the schedule's overlap
+select * from gaia.cron_run($1, $2, $3);
+
+-- name: cronShow
+-- $1 name
+select *, (extract(epoch from deadline) * 1000)::int8 as deadline_ms
+from gaia.cron_status
+where name = $1;
+
+-- name: cronSkips
+-- The latest skipped ticks of a schedule.
+-- $1 name, $2 how many
+select tick, reason, job from gaia.cron_skip where name = $1 order by tick desc limit $2;
+
+-- name: cronProblems
+-- Schedules that raise an alarm, the most overdue first.
+-- $1 the seconds after which a schedule is overdue, $2 at most
+select name, case when late_seconds >= $1 then late_seconds end as overdue_seconds, is_skipping, fault is not null as is_invalid,
+    is_behind
+from gaia.cron_status
+where late_seconds >= $1 or is_skipping or is_behind or fault is not null
+order by late_seconds desc, name
+limit $2;
+
+-- name: cronPage
+-- $1 the name before the first, $2 how many
+select *, (extract(epoch from deadline) * 1000)::int8 as deadline_ms
+from gaia.cron_status
+where name > $1
+order by name
+limit $2;
+
+-- name: cronRemove
+-- $1 name
+delete from gaia.cron where name = $1 returning name;
+
+-- name: cronPause
+-- $1 name, $2 whether it is paused, $3 the fault for which the leader pauses it, or null
+update gaia.cron
+set paused = $2, fault = $3::text,
+    last_pause = case
+        when paused = $2 then last_pause
+        when $2 then tstzrange(now(), null)
+        else tstzrange(least(lower(last_pause), now()), now()) end,
+    checked_at = case when paused and not $2 then now() else checked_at end,
+    waits_for = case when not $2 then waits_for end,
+    retry_at = case when not $2 then retry_at end
+where name = $1
+returning name;
+
+-- name: zoneNow
+-- The local time of a zone. No row if there is no such zone.
+-- $1 zone
+select to_char(now() at time zone z.name, 'YYYY-MM-DD HH24:MI') as local_now
+from pg_timezone_names z
+where z.name = $1
+limit 1;
+
+-- name: zoneNames
+-- The time zones that the database knows.
+select name from pg_timezone_names order by name;

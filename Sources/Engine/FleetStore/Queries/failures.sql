@@ -1,0 +1,223 @@
+-- Jobs that failed for good or were rejected, and their replay.
+
+-- name: refuse
+-- No worker can run a message: its payload is invalid, or no worker has a handler for its type. If the message belongs to a
+-- stored job that the dispatcher published, this discards the job; otherwise it would stay queued forever. Jobs that another
+-- claim owns or that are not due are not changed, and neither is a different job with the same key.
+-- $1 subsystem, $2 key, $3 type, $4 the payload as received and as it would be stored (null if it was too large to be read),
+-- $5 its bytes, $6 reply-to, $7 correlation id, $8 the error as JSON
+with seen as materialized (
+    select j.*, case
+            when j.state in ('scheduled', 'retrying') and j.not_before > now() then 'waiting'
+            when j.state = 'running' and exists (
+                select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
+            then 'running'
+            else 'ours'
+        end as verdict
+    from gaia.job j
+    where j.subsystem = $1 and j.key = $2 and j.type = $3
+      and (j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8)
+    for no key update
+), scheduled as (
+    -- It may have been published just before the database's clock went back. With a new time the row is not deleted, and the job
+    -- is published again.
+    update gaia.scheduled_job a
+    set due_at = a.due_at + interval '1 microsecond'
+    from seen s
+    where s.verdict = 'waiting' and a.subsystem = s.subsystem and a.key = s.key
+), ended as (
+    update gaia.job j
+    set state = 'discarded', token = j.token + 1, not_before = null, finished_at = now(),
+        payload_hash = sha256(convert_to(j.payload, 'UTF8')),
+        errors = gaia.with_error(j.errors, $8::jsonb || jsonb_build_object('attempt', j.attempt, 'at', gaia.time_text(now())))
+    from seen s
+    where j.subsystem = s.subsystem and j.key = s.key and s.verdict = 'ours'
+      and s.state not in ('succeeded', 'discarded', 'cancelled', 'indeterminate')
+    returning j.state, j.finished_at, j.errors
+), noted as (
+    -- The job's own reply queue, since the message may be a repeat with another one.
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select $1, $2, reply_to, coalesce(correlation_id, key)
+    from seen
+    where verdict = 'ours' and reply_to is not null
+      and (reply_to, coalesce(correlation_id, key)) is distinct from ($6::text, coalesce($7::text, $2::text))
+    on conflict do nothing
+)
+select coalesce(e.state, s.state) as state, s.attempt, coalesce(e.finished_at, s.finished_at) as finished_at, s.output,
+    ((coalesce(e.errors, s.errors) -> -1) - array['at', 'lost'])::text as error, e.state is not null as is_new
+from seen s
+left join ended e on true
+where s.verdict = 'ours';
+
+-- name: deadLetterNote
+-- Notes that the messages of these jobs are dead-lettered, unless the ledger has the jobs.
+-- $1 subsystems, $2 keys
+insert into gaia.dead_letter (subsystem, key)
+select distinct subsystem, key from unnest($1::text[], $2::text[]) as m (subsystem, key)
+where not exists (select from gaia.job j where j.subsystem = m.subsystem and j.key = m.key offset 0)
+order by subsystem, key
+on conflict (subsystem, key) do update set at = now(), dropped_at = null;
+
+-- name: deadLetterDrop
+-- An operator deletes the dead-lettered messages of these jobs. Those that the broker has dead-lettered have no row yet.
+-- $1 subsystems, $2 keys
+insert into gaia.dead_letter (subsystem, key, dropped_at)
+select distinct subsystem, key, now() from unnest($1::text[], $2::text[]) as m (subsystem, key)
+where not exists (select from gaia.job j where j.subsystem = m.subsystem and j.key = m.key offset 0)
+order by subsystem, key
+on conflict (subsystem, key) do update set dropped_at = now();
+
+-- name: deadLetterForget
+-- An operator has published the dead-lettered messages of these jobs again. A newer row stays: the copy was dead-lettered too.
+-- $1 subsystems, $2 keys, $3 a time before the messages were published
+delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3;
+
+-- name: discardedGroups
+-- Discarded jobs by cause, the latest cause first. Finding a cause takes one index lookup, however many jobs it has.
+-- $1 at most, $2 the most causes to look at or null, $3 the most jobs to count for each or null, $4 fingerprint or null
+with recursive latest as (
+    (select * from gaia.discarded_job where $4::text is null or fingerprint = $4 order by fingerprint desc, at desc limit 1)
+    union all
+    select d.*
+    from latest l
+    cross join lateral (
+        select * from gaia.discarded_job where fingerprint < l.fingerprint order by fingerprint desc, at desc limit 1
+    ) d
+    where $4::text is null
+)
+select l.fingerprint, l.type, l.kind, l.code, l.message, l.at as last_at, c.jobs, c.first_at
+from (select * from (select * from latest limit $2::int8) seen order by at desc limit $1) l
+cross join lateral (
+    select count(*) as jobs, min(at) as first_at
+    from (select at from gaia.discarded_job where fingerprint = l.fingerprint order by at limit $3::int8) d
+) c
+order by l.at desc;
+
+-- name: discardedJobs
+-- Discarded jobs with the same cause, or one discarded job. Oldest first.
+-- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
+select d.subsystem, d.key, d.type, d.fingerprint, d.kind, d.code, d.message, d.attempt, d.worker, d.at,
+    case when $6 then j.payload else '' end as payload
+from gaia.discarded_job d
+join gaia.job j on j.subsystem = d.subsystem and j.key = d.key
+where ($1::text is null or d.fingerprint = $1) and ($2::text is null or d.subsystem = $2)
+  and ($3::text is null or d.key = $3) and ($4::timestamptz is null or d.at < $4)
+order by d.at, d.subsystem, d.key
+limit $5;
+
+-- name: dropDiscarded
+-- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
+-- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most or null
+with named as materialized (
+    select subsystem, key
+    from gaia.discarded_job
+    where ($1::text is null or fingerprint = $1) and ($2::text is null or subsystem = $2)
+      and ($3::text is null or key = $3) and ($4::timestamptz is null or at < $4)
+    order by at
+    limit $5::int8
+), locked as materialized (
+    select from named n
+    join gaia.job j on j.subsystem = n.subsystem and j.key = n.key
+    order by n.subsystem, n.key
+    for no key update of j
+)
+delete from gaia.discarded_job d using named n
+-- gaia.job is locked first.
+where d.subsystem = n.subsystem and d.key = n.key and (select count(*) from locked) >= 0
+returning 1;
+
+-- name: fingerprints
+-- $1 types, $2 codes, $3 messages
+select gaia.fingerprint(type, code, message)
+from unnest($1::text[], $2::text[], $3::text[]) with ordinality as u (type, code, message, position)
+order by position;
+
+-- name: jobStates
+-- The states of jobs. $1 subsystems, $2 keys
+select j.subsystem, j.key, j.state
+from unnest($1::text[], $2::text[]) as u (subsystem, key)
+join gaia.job j on j.subsystem = u.subsystem and j.key = u.key;
+
+-- name: now
+select now();
+
+-- name: replay
+-- Runs discarded jobs again. Locks all jobs before it locks anything else that belongs to them. A job that was added meanwhile
+-- counts as unknown.
+-- $1 subsystems, $2 keys, $3 new payloads or nulls, $4 only jobs with this fencing token, or null
+with named as materialized (
+    select * from unnest($1::text[], $2::text[], $3::text[]) as u (subsystem, key, payload) order by subsystem, key
+), locked as materialized (
+    select j.subsystem, j.key
+    from gaia.job j
+    join named n on n.subsystem = j.subsystem and n.key = j.key
+    where j.token = coalesce($4::int8, j.token)
+    order by j.subsystem, j.key
+    for no key update of j
+)
+select n.subsystem, n.key,
+    case when l.key is null then 'unknown' else gaia.replay(n.subsystem, n.key, n.payload) end as answer
+from named n
+left join locked l on l.subsystem = n.subsystem and l.key = n.key
+where (select count(*) from locked) >= 0;
+
+-- name: replayStart
+-- No row: a replay of this group is running, or the same form was sent before.
+-- $1 fingerprint, $2 actor, $3 cutoff, $4 the most jobs or null
+insert into gaia.group_replay (fingerprint, actor, cutoff, jobs_max) values ($1, $2, least($3::timestamptz, now()), $4::int8)
+on conflict do nothing
+returning id;
+
+-- name: replayList
+-- The running replays, then the latest others.
+-- $1 fingerprint or null, $2 the most running ones, $3 the most others
+(select * from (
+    -- If there are more, each still gets its turn.
+    select * from gaia.group_replay where state = 'running' and fingerprint = coalesce($1::text, fingerprint) order by random() limit $2
+) running order by fingerprint)
+union all
+(select * from gaia.group_replay where state <> 'running' and fingerprint = coalesce($1::text, fingerprint)
+    order by id desc limit $3);
+
+-- name: replayStop
+-- An operator stops a replay. Jobs of the current wave still run.
+-- $1 fingerprint
+update gaia.group_replay set state = 'stopped' where fingerprint = $1 and state = 'running';
+
+-- name: replayFail
+-- $1 id, $2 the job that failed again, $3 term
+update gaia.group_replay set state = 'failed', failed_job = $2
+where id = $1 and state = 'running' and exists (select from gaia.leader where term = $3);
+
+-- name: replayAdvance
+-- Replays the next wave of a group, or ends the replay if no job is left. It names the last wave, so a repeat changes nothing.
+-- Locked jobs are left to a later wave.
+-- $1 id, $2 waves so far, $3 size of the wave, $4 term
+with replay as materialized (
+    select * from gaia.group_replay
+    where id = $1 and waves = $2 and state = 'running' and exists (select from gaia.leader where term = $4)
+    for update
+), locked as materialized (
+    select d.*
+    from replay r
+    cross join lateral (
+        select subsystem, key from gaia.discarded_job d
+        where fingerprint = r.fingerprint and at < r.cutoff
+          and exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key for no key update skip locked)
+        order by at
+        limit least($3::int8, r.jobs_max - r.replayed)
+    ) d
+), next_wave as materialized (
+    -- The count makes sure that all jobs are locked before anything that belongs to them.
+    select subsystem || '/' || key as job from locked
+    where (select count(*) from locked) > 0 and gaia.replay(subsystem, key) = 'replayed'
+)
+update gaia.group_replay g
+set state = case when exists (select from locked) or (g.replayed < g.jobs_max) is not false and exists (
+            select from gaia.discarded_job d join gaia.job j using (subsystem, key)
+            where d.fingerprint = g.fingerprint and d.at < g.cutoff)
+        then 'running' else 'done' end,
+    waves = g.waves + (exists (select from next_wave))::integer,
+    replayed = g.replayed + (select count(*) from next_wave),
+    wave = array(select job from next_wave)
+where g.id = (select id from replay);

@@ -1,0 +1,119 @@
+-- The service registry, and the routes and keys of the gateway.
+
+-- name: instancePut
+-- Registers an instance or renews its lease. No row: the service or the registry is full. Requests at the same moment do not see
+-- each other, so each can exceed a limit by one.
+-- $1 service, $2 name, $3 address, $4 port, $5 weight, $6 state, $7 metadata, $8 ttl in ms, $9 limit of a service, $10 limit of all
+insert into gaia.instance as i (service, name, address, port, weight, state, metadata, ttl)
+select $1, $2, $3::text::inet, $4, $5, $6, $7::text::jsonb, $8 * interval '1 millisecond'
+where $1 like 'gaia-%'
+   or exists (select from gaia.instance where service = $1 and name = $2)
+   or (select count(*) filter (where service = $1) < $9 and count(*) < $10 from gaia.instance where service not like 'gaia-%')
+on conflict (service, name) do update
+set address = excluded.address, port = excluded.port, weight = excluded.weight, state = excluded.state,
+    metadata = excluded.metadata, ttl = excluded.ttl, renewed_at = now(),
+    since = case when i.renewed_at + i.ttl < now() then now() else i.since end
+returning true;
+
+-- name: instanceRemove
+-- $1 service, $2 name
+delete from gaia.instance where service = $1 and name = $2;
+
+-- name: instanceList
+-- All instances. One is failing only if all gateways say so: a single gateway can have a fault of its own.
+select json_build_object(
+        'service', service, 'name', name, 'address', host(address), 'port', port, 'weight', weight, 'state', state,
+        'metadata', metadata)::text,
+    (select bool_and(service || '/' || name = any (failing)) is true from gaia.gateway_check where expires_at > now())
+from gaia.instance
+order by service, name;
+
+-- name: instanceExpire
+-- Removes instances whose lease has ended, or marks them doubtful. docs/registry.md explains the rules. Returns both lists, and the
+-- milliseconds until the next lease ends.
+-- $1 term, $2 how long a doubtful instance is kept, in ms
+with expired as materialized (
+    select * from gaia.instance
+    where renewed_at + ttl < now() and exists (select from gaia.leader where term = $1)
+), judged as materialized (
+    select service, name, renewed_at,
+        case
+            when state = 'draining' then false
+            -- Silence proves nothing unless some gaia web could have recorded a heartbeat during a whole lease.
+            when service not like 'gaia-%' and not exists (
+                select from gaia.instance w
+                where w.service = 'gaia-web' and w.renewed_at + w.ttl > now() and w.since <= now() - e.ttl) then true
+            when state = 'doubtful' then since > now() - $2 * interval '1 millisecond'
+            -- Instances that vanish together expire one by one. When the first does, the others are already late.
+            else (
+                select 3 * count(*) filter (where p.renewed_at < now() - e.ttl / 2) >= count(*)
+                from gaia.instance p where p.service = e.service and p.state <> 'draining')
+        end as is_kept
+    from expired e
+), doubted as (
+    -- renewed_at differs if a heartbeat has just come.
+    update gaia.instance i set state = 'doubtful', since = now()
+    from judged j
+    where (i.service, i.name, i.renewed_at) = (j.service, j.name, j.renewed_at) and j.is_kept and i.state <> 'doubtful'
+    returning i.service || '/' || i.name
+), removed as (
+    delete from gaia.instance i
+    using judged j
+    where (i.service, i.name, i.renewed_at) = (j.service, j.name, j.renewed_at) and not j.is_kept
+    returning i.service || '/' || i.name
+), forgotten as (
+    delete from gaia.gateway_check where expires_at < now()
+)
+select array(table doubted), array(table removed),
+    (select ceil(extract(epoch from min(renewed_at + ttl) - now()) * 1000)::int8 from gaia.instance where renewed_at + ttl >= now());
+
+-- name: gatewayChecks
+-- $1 gateway, $2 failing instances, $3 how long the report is valid, in ms
+insert into gaia.gateway_check (gateway, failing, expires_at) values ($1, $2, now() + $3 * interval '1 millisecond')
+on conflict (gateway) do update set failing = excluded.failing, expires_at = excluded.expires_at;
+
+-- name: gatewayVersion
+select version from gaia.gateway_version;
+
+-- name: gatewayState
+-- Routes, instances and keys. It is one statement, so that they are from one moment.
+select json_build_object(
+    'routes', array(
+        select json_build_object(
+            'host', nullif(host, ''), 'prefix', prefix, 'service', service, 'job', job, 'jobs', jobs, 'wait', wait_seconds,
+            'isPublic', is_public, 'stripsPrefix', strips_prefix, 'healthPath', health_path)
+        from gaia.route order by host, prefix),
+    'instances', array(
+        select json_build_object(
+            'service', service, 'name', name, 'address', host(address), 'port', port, 'weight', weight, 'state', state,
+            'metadata', json_build_object())
+        from gaia.instance order by service, name),
+    'keys', array(
+        select json_build_object(
+            'id', id, 'hash', hash, 'principal', principal, 'ratePerSecond', rate_per_second, 'quotaPerDay', quota_per_day)
+        from gaia.api_key order by id))::text;
+
+-- name: routePut
+-- The same route again writes nothing, because each write makes all gateways read the routes again.
+-- $1 host or empty, $2 prefix, $3 service, $4 job, $5 jobs, $6 wait in seconds, $7 public, $8 strips the prefix, $9 health path
+insert into gaia.route as r (host, prefix, service, job, jobs, wait_seconds, is_public, strips_prefix, health_path)
+values ($1, $2, $3::text, $4::text, $5::text[], $6, $7, $8, $9::text)
+on conflict (host, prefix) do update
+set service = excluded.service, job = excluded.job, jobs = excluded.jobs, wait_seconds = excluded.wait_seconds,
+    is_public = excluded.is_public, strips_prefix = excluded.strips_prefix, health_path = excluded.health_path
+where r is distinct from excluded;
+
+-- name: routeRemove
+-- $1 host or empty, $2 prefix
+delete from gaia.route where host = $1 and prefix = $2;
+
+-- name: keyPut
+-- $1 hash, $2 principal, $3 requests per second, $4 requests per day
+insert into gaia.api_key (hash, principal, rate_per_second, quota_per_day) values ($1, $2, $3::int8, $4::int8)
+on conflict (hash) do update
+set principal = excluded.principal, rate_per_second = excluded.rate_per_second, quota_per_day = excluded.quota_per_day
+returning id;
+
+-- name: keyRemove
+-- $1 id
+delete from gaia.api_key where id = $1;

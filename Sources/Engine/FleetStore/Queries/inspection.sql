@@ -1,0 +1,233 @@
+-- Reads jobs and the state of the fleet, for people and for metrics.
+
+-- name: jobShow
+-- All columns of one job. $1 subsystem or null for any, $2 key
+select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, j.worker, w.name as worker_name,
+    j.payload, j.reply_to, j.correlation_id, j.subject, j.producer, j.created_at,
+    -- A job that waits for other jobs, or for the end of a pause, has no such time yet.
+    case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason = 'held')
+        then nullif(j.not_before, gaia.never()) end as not_before, j.deadline_at,
+    j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
+    j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent,
+    gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
+from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s
+cross join lateral (select * from gaia.job where subsystem = s.name and key = $2 offset 0) j
+left join gaia.worker w on w.id = j.worker
+order by j.subsystem
+limit 20;
+
+-- name: explain
+-- What can explain the state of a job: its worker, schedule, locks, pauses and requests to cancel it.
+-- $1 subsystem, $2 key, $3 class of liveness locks
+select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as not_before, j.not_before <= now() as may_run,
+    (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
+    j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
+    j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
+    j.crashes, j.urgent, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
+    j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
+    w.name as worker, w.state as worker_state,
+    (select q.question from gaia.pull_worker q where q.worker = w.id and q.answer is null) as question,
+    coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
+    w.mode is not distinct from 'pull' or exists (
+        select from pg_locks l
+        where l.locktype = 'advisory' and l.granted and l.objsubid = 2
+          and l.database = (select oid from pg_database where datname = current_database())
+          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id % 4294967296) as is_connected,
+    g.reason as scheduled_reason, g.due_at as scheduled_at, g.due_at <= now() as is_due,
+    c.reason as cancel_reason, c.requested_at as cancel_requested_at,
+    p.scope as pause, p.reason as pause_reason, p.since as paused_at,
+    lw.name as lock_awaited, lh.holder as lock_holder, hw.name as lock_worker,
+    (select string_agg(held.name, ', ' order by held.name) from gaia.lock held
+        where held.worker = j.worker and held.epoch = j.epoch and held.holder = j.subsystem || '/' || j.key) as locks_held,
+    j.progress ->> 'fraction' as fraction, j.progress ->> 'note' as note,
+    (select count(*) from gaia.waiter t where t.subsystem = j.subsystem and t.key = j.key) as waiters
+from gaia.job j
+left join gaia.worker w on w.id = j.worker
+left join gaia.scheduled_job g on g.subsystem = j.subsystem and g.key = j.key
+left join gaia.cancellation c on c.subsystem = j.subsystem and c.key = j.key
+left join lateral (
+    select * from gaia.pause p where p.scope in ('*', j.subsystem, j.type) order by p.scope limit 1
+) p on true
+left join lateral (
+    select * from gaia.lock_waiter lw
+    where lw.worker = j.worker and lw.epoch = j.epoch and lw.holder = j.subsystem || '/' || j.key and lw.until > now()
+    limit 1
+) lw on j.state = 'running'
+left join gaia.lock lh on lh.name = lw.name
+left join gaia.worker hw on hw.id = lh.worker
+where j.subsystem = $1 and j.key = $2;
+
+-- name: jobPages
+-- The number of pages in the job table.
+select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
+
+-- name: searchPages
+-- One step of a search without an index: the matching jobs in some pages of the table, from the last to the first.
+-- $1 type or subsystem, $2 subject, $3 state (each '' for any), $4 at most, $5 first page, $6 the row after the last
+select ctid::text as position, true as matches, subsystem, key, type,
+    coalesce(gaia.wait_of(subsystem, key, not_before), state) as state, attempt, subject, created_at
+from gaia.job
+where ctid >= format('(%s,0)', $5::int8)::tid and ctid < $6::text::tid
+  and $1::text in ('', type, subsystem) and $2::text in ('', subject) and $3::text in ('', state)
+order by ctid desc
+limit $4;
+
+-- name: searchKeys
+-- One step of a search along a primary key. It also returns the jobs that do not match, so that the next step can skip them.
+-- $1 type or subsystem, $2 subject, $3 state (each '' for any), $4 at most, $5 the index, $6 the start of the key,
+-- $7, $8 subsystem and key of the job before the first
+with candidate as (
+    select j.subsystem, j.key
+    from gaia.job_subsystem s
+    cross join lateral (
+        select subsystem, key from gaia.job
+        where subsystem = s.name and key >= $6::text and key > case when s.name = $7::text then $8::text else '' end
+        order by key
+        limit $4
+    ) j
+    where $5::text = 'keys' and s.name >= $7 and split_part($1::text, '.', 1) in ('', s.name) and starts_with(j.key, $6)
+    union all
+    (select subsystem, key from gaia.discarded_job where $5 = 'discarded' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    union all
+    (select subsystem, key from gaia.scheduled_job where $5 = 'scheduled' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    union
+    (select distinct subsystem, key from gaia.dependency
+        where $5 = 'scheduled' and state in ('waiting', 'blocked') and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    union all
+    (select distinct subsystem, key from gaia.dependency
+        where $5 = 'blocked' and state = 'blocked' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
+    order by 1, 2
+    limit $4
+)
+select c.subsystem || '/' || c.key as position,
+    ($1 in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state, w.wait) and j.key = c.key) is true
+        as matches,
+    j.subsystem, j.key, j.type, coalesce(w.wait, j.state) as state, j.attempt, j.subject, j.created_at
+from candidate c
+left join gaia.job j on j.subsystem = c.subsystem and j.key = c.key
+cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
+order by c.subsystem, c.key;
+
+-- name: counts
+-- The number of jobs in each state. $1 subsystem
+select state, count(*) as jobs, coalesce(sum(greatest(attempt - 1, 0)), 0)::int8 as retries
+from gaia.job where subsystem = $1 group by state;
+
+-- name: statusJobs
+-- The number of jobs by subsystem and state.
+select subsystem, state, count(*) as jobs from gaia.job group by subsystem, state order by subsystem, state;
+
+-- name: statusWorkers
+-- The workers that hold a lease, then those whose lease ended in the last hour: $1 at most. Pull workers come last in both.
+select id, name, host, process_id, version, state, subsystems, epoch, mode,
+    -- An intake runs no jobs, and a pull worker does not report how many it runs.
+    case mode when 'intake' then 0 else slots end as slots,
+    case mode when 'intake' then 0 when 'push' then busy
+        else (select count(*)::int4 from gaia.pull_claim c where c.worker = w.id and c.epoch = w.epoch) end as busy,
+    (select l.status from gaia.live_pull_worker l where l.id = w.id) as pull_status,
+    (extract(epoch from lease_until - now()) * 1000)::int8 as lease_ms,
+    (extract(epoch from lease_until - renewed_at) * 1000)::int8 as lease_whole_ms,
+    extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,
+    extract(epoch from now())::float8 as now, load::text as load,
+    -- A worker that drained ended its lease itself, at that moment.
+    case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
+from gaia.worker w
+where state <> 'gone' or gone_at > now() - interval '1 hour'
+order by state = 'gone', mode = 'pull', id
+limit $1;
+
+-- name: statusLeader
+-- The leader, and whether it holds the lock now. $1 lock class
+select l.term, l.name, l.since,
+    exists (
+        select from pg_locks k
+        where k.locktype = 'advisory' and k.granted and k.objsubid = 2
+          and k.database = (select oid from pg_database where datname = current_database())
+          and k.classid::bigint = $1::bigint and k.objid = 1) as leads,
+    (select count(*) from gaia.scheduled_job) as scheduled_jobs,
+    (select count(*) from gaia.scheduled_job where due_at <= now()) as overdue
+from gaia.leader l;
+
+-- name: statusReleases
+-- The workers that hold a lease, grouped by what they run. The group with the oldest worker comes first.
+-- $1 at most
+select r.release, r.version, r.workers,
+    array(select t from gaia.worker w, jsonb_object_keys(w.types) t where w.id = r.first order by t collate "C") as types
+from (
+    select release, version, min(id) as first, array_agg(name order by id) as workers
+    from gaia.worker
+    where state <> 'gone' and mode = 'push'
+    group by release, version, types_hash
+) r
+order by r.first
+limit $1;
+
+-- name: fleetState
+-- The state of the fleet for its metrics. Reads only indexes and short tables.
+select
+    (select count(*) from gaia.scheduled_job)::int8 as scheduled_jobs,
+    (select count(*) from gaia.scheduled_job where due_at <= now())::int8 as overdue,
+    coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
+    (select count(*) from gaia.scheduled_job where reason = 'held')::int8 as held,
+    (select count(*) from gaia.discarded_job)::int8 as discarded_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state in ('waiting', 'blocked')) w)::int8
+        as waiting_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked') b)::int8 as blocked_jobs,
+    (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
+    (select count(*) from gaia.worker where state <> 'gone' and mode = 'pull')::int8 as pull_workers,
+    (select count(*) from gaia.worker where state <> 'gone' and mode <> 'pull' and lease_until < now())::int8 as workers_late,
+    (select count(*) from gaia.offer)::int8 as offers,
+    coalesce((select extract(epoch from now() - min(since)) from gaia.offer_head), 0)::float8 as offer_seconds,
+    coalesce((select extract(epoch from now() - min(s.since)) from gaia.stuck_bucket s
+        where not exists (select from gaia.pause p where p.scope in ('*', s.subsystem))), 0)::float8 as stuck_offer_seconds,
+    (select count(*) from gaia.cron where not paused)::int8 as schedules,
+    coalesce((select max(late_seconds) from gaia.cron_status), 0)::float8 as schedule_late_seconds,
+    (select count(*) from gaia.cron_status where is_skipping or is_behind or fault is not null)::int8 as schedules_skipping,
+    (select count(*) from pg_stat_activity where datname = current_database())::int8 as sessions,
+    current_setting('max_connections')::int8 as sessions_max,
+    -- Only the sessions that this role can see.
+    coalesce((select extract(epoch from now() - min(xact_start)) from pg_stat_activity
+        where datname = current_database() and pid <> pg_backend_pid()), 0)::float8 as transaction_seconds,
+    age((select datfrozenxid from pg_database where datname = current_database()))::int8 as transaction_ids,
+    (select count(*) from gaia.timeline where cause in ('failover', 'restore') and noticed_at > now() - interval '1 day')::int8
+        as timeline_changes,
+    pg_total_relation_size('gaia.job')::int8 as ledger_bytes;
+
+-- name: overview
+-- The state of the fleet for `gaia top`, which reads it every second. So no count goes beyond $2 rows.
+-- $1 lock class, $2 the most to count
+select
+    l.term, l.name, extract(epoch from now() - l.since)::float8 as since_seconds,
+    exists (
+        select from pg_locks k
+        where k.locktype = 'advisory' and k.granted and k.objsubid = 2
+          and k.database = (select oid from pg_database where datname = current_database())
+          and k.classid::bigint = $1::bigint and k.objid = 1) as leads,
+    (select count(*) from (select from gaia.scheduled_job limit $2) a)::int8 as scheduled_jobs,
+    (select count(*) from (select from gaia.scheduled_job where due_at <= now() limit $2) a)::int8 as overdue,
+    coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
+    (select count(*) from (select from gaia.scheduled_job where reason = 'held' limit $2) a)::int8 as held,
+    (select count(*) from (select from gaia.discarded_job limit $2) d)::int8 as discarded_jobs,
+    (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $2) b)::int8
+        as blocked_jobs,
+    (select subsystem || '/' || key from gaia.dependency where state = 'blocked' order by subsystem, key limit 1) as blocked_job,
+    (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
+    (select count(*) from pg_stat_activity where datname = current_database())::int8 as sessions,
+    current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
+    -- The setting of a role, such as that of the monitor, says nothing about the fleet's sessions.
+    (select setting = 'on' and source in ('database', 'configuration file', 'command line')
+        from pg_settings where name = 'default_transaction_read_only') as is_read_only,
+    t.cause, t.lost_since, t.noticed_at
+from (select) one
+left join gaia.leader l on true
+left join (
+    -- A later crash must not hide a failover or a restore.
+    select * from gaia.timeline where lost_since is not null and noticed_at > now() - interval '1 day'
+    order by cause = 'crash', lost_since
+    limit 1
+) t on true;
+
+-- name: askReports
+-- Asks all workers to renew their leases now, since a renewal reports what they have done.
+-- $1 channel
+select pg_notify($1, '');

@@ -1,0 +1,90 @@
+-- Applies schemas and records them: see Migrator.swift.
+
+-- name: migrationLock
+select pg_advisory_xact_lock($1::int8);
+
+-- name: migrationTable
+-- One row for each time that a schema was applied.
+create table if not exists gaia.migration (
+    id integer generated always as identity primary key,
+    name text not null,
+    namespace text not null,
+    tables_hash bigint not null,
+    functions_hash bigint not null,
+    -- Its functions, views and triggers: {'function gaia.never() returns timestamptz', 'view gaia.server'}.
+    signatures text[] not null,
+    applied_at timestamptz not null default now()
+);
+
+-- name: migrationTableExists
+select to_regclass('gaia.migration') is not null;
+
+-- name: migrationHistory
+-- Through JSON, so that the table of an incompatible build gives nulls instead of an error.
+select name, (j ->> 'tables_hash')::int8, (j ->> 'functions_hash')::int8
+from gaia.migration m, to_jsonb(m) j
+order by j -> 'id';
+
+-- name: migrationRecord
+-- Records a schema. Returns the statements that drop what it no longer defines, or defines with another signature. Everything else
+-- is replaced in place, so it keeps its privileges, and calls that are running do not fail.
+-- $1 name, $2 namespace, $3 hash of the tables, $4 hash of the functions, $5 the functions
+with recorded as (
+    insert into gaia.migration (name, namespace, tables_hash, functions_hash, signatures)
+    values ($1, $2, $3, $4, array(
+        select regexp_replace(coalesce(
+                'function ' || substring(d from '^function (.*?)\slanguage\s'),
+                substring(d from '^(?:recursive )?(view [\w.]+)'),
+                substring(d from 'trigger \w+') || substring(d from '\son\s+\w+\.\w+')),
+            '\s+', ' ', 'g')
+        from regexp_split_to_table(regexp_replace(e'\n' || $5::text, '--[^\n]*', '', 'g'), '\ncreate (or replace )?') d
+        where d ~ '^(function|(recursive )?view|(constraint )?trigger) '))
+    returning signatures
+)
+select regexp_replace(s, '^(\w+) ([^(]*).*', 'drop \1 if exists \2')
+from unnest((select signatures from gaia.migration where name = $1 order by id desc limit 1)) with ordinality u (s, place), recorded r
+where s <> all (r.signatures)
+order by place desc;
+
+-- name: migrationValidations
+-- Validates all new constraints of a table in one scan.
+select format('alter table %s %s', conrelid::regclass,
+    string_agg(format('validate constraint %I', conname), ', ' order by conname))
+from pg_constraint where connamespace = 'gaia'::regnamespace and not convalidated group by conrelid;
+
+-- name: migrationLockTables
+-- Locks all views and tables before a migration changes them. The fleet locks them in another order, so a migration that locked them one
+-- by one could deadlock with it. All others queue up behind a lock request that waits. So each attempt waits at most 200 ms, and
+-- then lets the others continue for a while.
+do $$
+declare
+    tables constant text := (
+        select string_agg(format('%I.%I', schemaname, tablename), ', ' order by schemaname, tablename)
+        from pg_tables where schemaname in (select namespace from gaia.migration));
+    -- This changes nothing, but locks the view. `lock table` would also lock the system catalogs that a view reads.
+    lock_views constant text := (
+        select string_agg(format('alter view %I.%I owner to %I', schemaname, viewname, viewowner), '; ')
+        from pg_views where schemaname in (select namespace from gaia.migration));
+begin
+    begin
+        -- This lock blocks only vacuum and other migrations. PostgreSQL cancels an autovacuum only for a request that waits longer
+        -- than deadlock_timeout, which the short waits below never do.
+        perform set_config('lock_timeout', '60s', true);
+        execute format('lock table %s in share update exclusive mode', tables);
+        for round in 1..300 loop
+            begin
+                perform set_config('lock_timeout', '200ms', true);
+                execute coalesce(lock_views, '');
+                execute format('lock table %s in access exclusive mode', tables);
+                perform set_config('lock_timeout', '0', true);
+                return;
+            exception when lock_not_available then
+                perform pg_sleep(0.3);
+            end;
+        end loop;
+    exception when lock_not_available then
+        null;
+    end;
+    raise exception 'the tables of the schema gaia are locked by other transactions' using errcode = 'lock_not_available',
+        hint = 'nothing was changed; end the long transactions that pg_stat_activity shows, and run gaia migrate again';
+end $$;

@@ -1,0 +1,168 @@
+-- How a job ends, and how its result and the events of the outbox get published.
+
+-- name: complete
+-- Completes attempts, each only if its worker, epoch and token still own the job. A job without a row in the answer was fenced: its outcome is
+-- ignored. The same statement schedules retries.
+-- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms, $8 spends attempt,
+-- $9 worker, $10 epoch
+with outcome as (
+    select * from unnest(
+        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $8::bool[], $9::int8[], $10::int4[]
+    ) as o (subsystem, key, token, state, output, error, delay_ms, spends, worker, epoch)
+    order by subsystem, key
+), settled as (
+    update gaia.job j
+    set state = o.state,
+        output = o.output,
+        errors = case when o.error is null then j.errors
+            else gaia.with_error(j.errors, o.error::jsonb || jsonb_build_object('at', gaia.time_text(now()))) end,
+        attempt = j.attempt - case when o.spends then 0 else 1 end,
+        not_before = case when o.state in ('retrying', 'scheduled') then now() + o.delay_ms * interval '1 millisecond' end,
+        finished_at = case when o.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then now() end
+    from outcome o
+    where j.subsystem = o.subsystem and j.key = o.key and j.token = o.token and j.state = 'running'
+      and j.worker = o.worker and j.epoch = o.epoch
+    returning j.subsystem, j.key, j.state, j.attempt, j.not_before, j.finished_at
+), again as (
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, not_before, 'retry' from settled where state in ('retrying', 'scheduled')
+    order by subsystem, key
+    on conflict (subsystem, key) do update
+    set due_at = excluded.due_at, reason = 'retry', worker = null, epoch = null
+)
+select subsystem, key, attempt, finished_at from settled;
+
+-- name: readBack
+-- After a commit whose answer was lost: which completions took effect? Only the owner of a claim can have ended the job.
+-- $1 subsystems, $2 keys, $3 tokens, $4 workers, $5 epochs
+select j.subsystem, j.key, j.state, j.attempt, j.finished_at
+from gaia.job j
+join unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[]) as o (subsystem, key, token, worker, epoch)
+  on j.subsystem = o.subsystem and j.key = o.key and j.token = o.token and j.worker = o.worker and j.epoch = o.epoch
+where j.state <> 'running';
+
+-- name: waiters
+-- The waiters of finished jobs. This runs in the completion's transaction, but with a new snapshot. So it sees every repeat that
+-- was parked before. A job without waiters but with a recheck is returned too: the recheck is deleted after the
+-- result was published, because it may stand in for the only delivery that is left.
+-- $1 subsystems, $2 keys
+with found as (
+    select * from unnest($1::text[], $2::text[]) as f (subsystem, key)
+)
+select w.subsystem, w.key, w.reply_to, w.correlation_id
+from gaia.waiter w
+join found f on w.subsystem = f.subsystem and w.key = f.key
+union all
+select g.subsystem, g.key, null, ''
+from gaia.scheduled_job g
+join found f on g.subsystem = f.subsystem and g.key = f.key
+where g.reason = 'recheck'
+  and not exists (select from gaia.waiter w where w.subsystem = g.subsystem and w.key = g.key);
+
+-- name: answered
+-- The broker has confirmed the results for these waiters. Deletes the waiters and the rechecks of their jobs.
+-- $1 subsystems, $2 keys, $3 reply-to, $4 correlation ids
+with answered as materialized (
+    select * from unnest($1::text[], $2::text[], $3::text[], $4::text[]) as a (subsystem, key, reply_to, correlation_id)
+    order by subsystem, key, reply_to, correlation_id
+), locked as materialized (
+    -- Waits only for a transaction that deletes one of the jobs, with its other rows.
+    select from answered a
+    join gaia.job j on j.subsystem = a.subsystem and j.key = a.key
+    order by a.subsystem, a.key
+    for key share of j
+), rechecks as (
+    delete from gaia.scheduled_job g using answered a
+    where g.subsystem = a.subsystem and g.key = a.key and g.reason = 'recheck' and (select count(*) from locked) >= 0
+    returning 1
+)
+delete from gaia.waiter w using answered a
+where w.subsystem = a.subsystem and w.key = a.key and w.reply_to = a.reply_to and w.correlation_id = a.correlation_id
+  -- gaia.job and gaia.scheduled_job are locked first.
+  and (select count(*) from locked) + (select count(*) from rechecks) >= 0;
+
+-- name: resultsDue
+-- Jobs that have ended and whose stored result must be published, oldest first, each with everybody who waits for it. A row that an
+-- open transaction holds is skipped, because `SQL.resultsPublished` could not delete it. A row without a job has no type.
+-- $1 term, $2 at most
+with due as materialized (
+    select subsystem, key, due_at
+    from gaia.scheduled_job
+    where reason = 'answer' and due_at <= now() and exists (select from gaia.leader where term = $1)
+    order by due_at
+    limit $2
+    for share skip locked
+)
+select a.subsystem, a.key, a.due_at, j.type, j.state, j.attempt, j.finished_at, j.output,
+    ((j.errors -> -1) - array['at', 'lost'])::text as error, j.correlation_id, j.subject, j.traceparent,
+    (extract(epoch from now() - j.finished_at) * 1000)::int8 as age_ms,
+    -- If a pull worker's attempt ended the job, its events were published then.
+    not exists (
+        select from gaia.pull_receipt r where r.key = a.key and r.subsystem = a.subsystem and r.token = j.token) as has_events,
+    coalesce(w.queues, '{}') as reply_queues, coalesce(w.ids, '{}') as reply_ids
+from due a
+left join lateral (
+    select * from gaia.job where subsystem = a.subsystem and key = a.key and finished_at is not null offset 0
+) j on true
+cross join lateral (
+    select array_agg(reply_to) as queues, array_agg(correlation_id) as ids
+    from (
+        select j.reply_to, coalesce(j.correlation_id, a.key) as correlation_id where j.reply_to is not null
+        union
+        select reply_to, correlation_id from gaia.waiter where subsystem = a.subsystem and key = a.key
+    ) everybody
+) w
+order by a.due_at;
+
+-- name: resultsPublished
+-- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and its waiters are
+-- deleted, and so is the offer of a job that was cancelled while it waited for a pull worker. The others are due again after their
+-- pause. A row with a new time stays as it is, because the job was replayed. This statement waits for no lock, so it needs no order.
+-- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
+with unchanged as materialized (
+    select p.*, exists (
+        select from gaia.job j where j.subsystem = p.subsystem and j.key = p.key and j.finished_at is null offset 0) as is_open
+    from unnest($2::text[], $3::text[], $4::timestamptz[], $5::int8[]) as p (subsystem, key, due_at, pause_ms)
+    cross join lateral (
+        select from gaia.scheduled_job
+        where subsystem = p.subsystem and key = p.key and due_at = p.due_at and reason || '' = 'answer'
+        for update skip locked
+    ) a
+    where exists (select from gaia.leader where term = $1)
+), kept as (
+    -- A job that has not ended has no result, so it is published as a job. Somebody has changed it by hand.
+    update gaia.scheduled_job a
+    set due_at = now() + coalesce(u.pause_ms, 0) * interval '1 millisecond',
+        reason = case when u.is_open then 'scheduled' else 'answer' end
+    from unchanged u
+    where a.subsystem = u.subsystem and a.key = u.key and (u.is_open or u.pause_ms is not null)
+), done as (
+    delete from gaia.scheduled_job a using unchanged u
+    where a.subsystem = u.subsystem and a.key = u.key and not u.is_open and u.pause_ms is null
+    returning a.subsystem, a.key
+), waiters as (
+    delete from gaia.waiter
+    where ctid = any (array(
+        select w.ctid from done d
+        cross join lateral (select ctid from gaia.waiter where subsystem = d.subsystem and key = d.key for update skip locked) w))
+), offers as (
+    delete from gaia.offer
+    where ctid = any (array(
+        select o.ctid from done d
+        cross join lateral (select ctid from gaia.offer where subsystem = d.subsystem and key = d.key for update skip locked) o))
+)
+select count(*) as done from done;
+
+-- name: outboxRead
+-- The oldest events that are not published yet.
+-- $1 term, $2 at most
+select id, at, topic, type, subject, data::text
+from gaia.outbox
+where exists (select from gaia.leader where term = $1)
+order by id
+limit $2;
+
+-- name: outboxDelete
+-- Deletes events that the broker has confirmed. It needs no term: they are published, whoever leads now.
+-- $1 ids
+delete from gaia.outbox where id = any ($1::int8[]);

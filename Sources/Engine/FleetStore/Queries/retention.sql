@@ -1,0 +1,122 @@
+-- Deletes what the ledger no longer needs.
+
+-- name: retain
+-- Deletes finished jobs that are older than their retention, in a part of the table. There is no index on the end of a job,
+-- because it would be written with every job. So the leader scans the table, some pages at a time. Jobs that another statement
+-- has locked are left to the next round, since this statement locks rows by page and not in the order of keys.
+-- $1 first page, $2 page after the last, $3 hours for succeeded and cancelled jobs, $4 hours for discarded ones,
+-- $5 term
+with gone as (
+    delete from gaia.job
+    where ctid = any (array(
+        select j.ctid
+        from gaia.job j
+        where j.ctid >= format('(%s,0)', $1::int8)::tid and j.ctid < format('(%s,0)', $2::int8)::tid
+          and (j.state in ('succeeded', 'cancelled') and j.finished_at < now() - $3::int4 * interval '1 hour'
+            or j.state = 'discarded' and j.finished_at < now() - $4::int4 * interval '1 hour')
+          and exists (select from gaia.leader where term = $5)
+          and not exists (select from gaia.scheduled_job a where a.subsystem = j.subsystem and a.key = j.key)
+          -- A job that can still run needs the states and outputs of its upstream jobs.
+          and not exists (
+            select from gaia.dependency d
+            where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
+              and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
+                not in ('succeeded', 'cancelled'))
+        for update of j skip locked))
+    returning subsystem, key
+), cancellations as (
+    -- The next job with this key must not be cancelled by an old request.
+    delete from gaia.cancellation c using (select * from gone order by subsystem, key) g
+    where c.subsystem = g.subsystem and c.key = g.key
+), discarded as (
+    delete from gaia.discarded_job d using (select * from gone order by subsystem, key) g
+    where d.subsystem = g.subsystem and d.key = g.key
+), dead_letters as (
+    -- This job has replaced the one whose message was dead-lettered.
+    delete from gaia.dead_letter m using (select * from gone order by subsystem, key) g
+    where m.subsystem = g.subsystem and m.key = g.key
+), dependencies as (
+    delete from gaia.dependency d using gone g where d.subsystem = g.subsystem and d.key = g.key
+)
+select (select count(*) from gone) as removed,
+    pg_relation_size('gaia.job') / current_setting('block_size')::int8 as pages;
+
+-- name: retainRest
+-- Deletes old rows that belong to jobs and workers. Rows that another statement has locked are left to the next round.
+-- $1 hours, $2 term
+with now_leading as (
+    select from gaia.leader where term = $2
+), workers as (
+    delete from gaia.worker w
+    where w.state = 'gone' and w.gone_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+    returning 1
+), waiters as (
+    delete from gaia.waiter
+    where ctid = any (array(
+        select w.ctid
+        from gaia.waiter w
+        where w.created_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+          and not exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key)
+        for update of w skip locked))
+    returning 1
+), cancellations as (
+    delete from gaia.cancellation
+    where ctid = any (array(
+        select c.ctid
+        from gaia.cancellation c
+        where c.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+        for update skip locked))
+    returning 1
+), dead_letters as (
+    delete from gaia.dead_letter
+    where ctid = any (array(
+        select m.ctid
+        from gaia.dead_letter m
+        where m.at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+          -- As in `SQL.retain`.
+          and not exists (
+            select from gaia.dependency d
+            where d.upstream_subsystem || '/' || d.upstream_key = m.subsystem || '/' || m.key
+              and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
+                not in ('succeeded', 'cancelled'))
+        for update of m skip locked))
+    returning 1
+), buckets as (
+    -- A full bucket means the same as no row. Buckets that were used in the last minute stay.
+    delete from gaia.limit_bucket
+    where ctid = any (array(
+        select b.ctid
+        from gaia.limit_bucket b
+        where b.at < now() - interval '1 minute' and exists (select from now_leading)
+          and not exists (
+            select from gaia.limit_rule r
+            where r.name = b.rule and b.ahead - extract(epoch from now() - b.at) > -r.burst / r.rate)
+        for update of b skip locked))
+    returning 1
+), actions as (
+    delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
+), replays as (
+    delete from gaia.group_replay
+    where state <> 'running' and started_at < now() - interval '90 days' and exists (select from now_leading)
+), cron_jobs as (
+    delete from gaia.cron_job
+    where ctid = any (array(
+        select r.ctid
+        from gaia.cron_job r
+        where exists (select from now_leading)
+          and coalesce(
+            (select j.state in ('succeeded', 'cancelled') from gaia.job j where j.subsystem = r.subsystem and j.key = r.key), true)
+        for update of r skip locked))
+), cron_skips as (
+    delete from gaia.cron_skip
+    where ctid = any (array(
+        select ctid from gaia.cron_skip where at < now() - interval '90 days' and exists (select from now_leading)
+        for update skip locked))
+), closings as (
+    delete from gaia.limit_closed
+    where ctid = any (array(
+        select ctid from gaia.limit_closed where until < now() and exists (select from now_leading) for update skip locked))
+    returning 1
+)
+select (select count(*) from workers) + (select count(*) from waiters) + (select count(*) from cancellations)
+    + (select count(*) from dead_letters) + (select count(*) from buckets) + (select count(*) from closings) as removed;

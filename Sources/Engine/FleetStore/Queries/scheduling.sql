@@ -1,0 +1,165 @@
+-- Jobs that wait in the ledger until they are due, and how the leader stages them.
+
+-- name: enqueue
+-- $1 type, $2 payload, $3 key
+select gaia.enqueue($1, $2::jsonb, $3) as answer;
+
+-- name: schedule
+-- Adds delayed jobs with their scheduled rows. A job whose key is taken is not returned.
+-- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
+-- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
+-- $13 backoff, $14 urgent
+with wanted as (
+    select * from unnest(
+        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
+        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::bool[]
+    ) as w (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
+            delay_ms, deadline_ms, backoff, urgent)
+), made as (
+    insert into gaia.job (
+        subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject,
+        traceparent, producer, not_before, deadline, backoff, urgent)
+    select subsystem, key, type, 'scheduled', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to,
+        correlation_id, subject, traceparent, producer, now() + delay_ms * interval '1 millisecond',
+        deadline_ms * interval '1 millisecond', backoff, urgent
+    from wanted
+    order by subsystem, key
+    on conflict (subsystem, key) do nothing
+    returning subsystem, key, not_before
+), listed as (
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, not_before, 'scheduled' from made order by subsystem, key
+    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
+)
+select subsystem, key from made;
+
+-- name: normalise
+-- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A
+-- job that has ended meanwhile, for example because it was cancelled, keeps its state. Locked jobs are left to the next round.
+-- $1 subsystems, $2 keys, $3 normalised payloads, $4 error codes and $5 messages, or null; $6 term
+update gaia.job j
+set payload = coalesce(s.payload, j.payload),
+    payload_hash = sha256(convert_to(coalesce(s.payload, j.payload), 'UTF8')),
+    backoff = case when s.code is null then j.backoff end,
+    state = case when s.code is null or j.finished_at is not null then j.state else 'discarded' end,
+    not_before = case when s.code is null then j.not_before end,
+    finished_at = case when s.code is null then j.finished_at else coalesce(j.finished_at, now()) end,
+    errors = case when s.code is null or j.finished_at is not null then j.errors
+        else gaia.with_error(j.errors, jsonb_build_object('kind', 'permanent', 'code', s.code, 'message', s.flaw,
+            'attempt', 0, 'worker', '', 'at', gaia.time_text(now()))) end
+from (
+    select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[])
+        as u (subsystem, key, payload, code, flaw)
+    cross join lateral (select from gaia.job where subsystem = u.subsystem and key = u.key for no key update skip locked) locked
+) s
+where j.subsystem = s.subsystem and j.key = s.key
+  and (j.payload_hash is null or s.code is not null and j.state in ('scheduled', 'queued', 'retrying'))
+  and exists (select from gaia.leader where term = $6)
+returning j.subsystem, j.key, case when j.state <> 'discarded' then j.payload end as payload;
+
+-- name: postpone
+-- A queue of this subsystem is full. Makes its due jobs due later, so that they do not hold up the jobs of other subsystems.
+-- $1 term; $2 subsystem; $3 the only key, or null; $4 for how many seconds; $5 rows at most
+with refused as (
+    select subsystem, key
+    from gaia.scheduled_job
+    where subsystem = $2 and ($3::text is null or key = $3) and due_at <= now() and reason <> 'answer'
+      and exists (select from gaia.leader where term = $1)
+    order by key
+    limit $5
+    -- Rows that are locked are read again in the next round.
+    for update skip locked
+)
+update gaia.scheduled_job a
+set due_at = now() + make_interval(secs => $4)
+from refused r
+where a.subsystem = r.subsystem and a.key = r.key;
+
+-- name: due
+-- Scheduled jobs that are due, oldest first. Reads gaia.scheduled_job by its index, then the jobs by their keys. With one join,
+-- PostgreSQL would read all due jobs for each batch, because it made the plan while both tables were small. A scheduled row
+-- without a job is returned too, or it would stay due forever. Jobs that another transaction has locked are left out: an
+-- application can keep them locked for long, and they would fill every batch.
+-- $1 at most; $2 the payload limit in bytes: of a longer payload from SQL only the beginning is read
+with scheduled as materialized (
+    select subsystem, key, due_at, reason
+    from gaia.scheduled_job a
+    where due_at <= now() and reason <> 'answer'
+      and (exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key for no key update skip locked)
+        or not exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0))
+      -- The locks end with this statement, so its commit need not wait for the disk.
+      and (select set_config('synchronous_commit', 'off', true)) is not null
+    order by due_at
+    limit $1
+    for update of a skip locked
+)
+select a.subsystem, a.key, a.due_at, a.reason, j.type,
+    case when j.needs_normalising and octet_length(j.payload) > $2::int8 then left(j.payload, 200) else j.payload end as payload,
+    j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer, j.backoff, j.urgent, j.needs_normalising,
+    octet_length(j.payload)::int8 as bytes
+from scheduled a
+left join lateral (
+    select *, payload_hash is null as needs_normalising
+    from gaia.job where subsystem = a.subsystem and key = a.key
+    offset 0
+) j on true
+order by a.due_at;
+
+-- name: nextDue
+-- How long until the next scheduled job is due; null if there is none.
+-- $1 whether to ignore jobs that have been due for a while
+select (extract(epoch from min(due_at) - now()) * 1000)::int8 as wait_ms
+from gaia.scheduled_job
+where reason <> 'answer' and due_at > case when $1 then now() - interval '50 milliseconds' else '-infinity' end;
+
+-- name: staged
+-- The broker has confirmed these messages. Deletes their scheduled rows, except rows that have a new time by now. It waits for no
+-- lock. A locked job keeps its state, and a worker can still claim it. A locked scheduled row stays and is published again.
+-- $1 term; $2 subsystems, $3 keys, $4 due times
+with published as materialized (
+    select * from unnest($2::text[], $3::text[], $4::timestamptz[]) as p (subsystem, key, due_at)
+    where exists (select from gaia.leader where term = $1)
+), locked as materialized (
+    select p.* from published p
+    cross join lateral (
+        select from gaia.job j
+        where j.subsystem = p.subsystem and j.key = p.key
+          -- It was due when it was published, even if the clock has gone back since.
+          and (j.state in ('queued', 'running') or j.state in ('scheduled', 'retrying') and j.not_before <= greatest(now(), p.due_at))
+          -- Not a new job that has taken the key of the published one.
+          and j.payload_hash is not null
+          -- Not a job that a worker has just claimed.
+          and not (j.state = 'running' and gaia.lock_lives(j.worker, j.epoch, null))
+        for no key update skip locked
+    ) j
+), queued as (
+    update gaia.job j
+    set state = case j.state when 'running' then 'running' else 'queued' end, not_before = null, message_seen_at = now(),
+        due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end)
+    from locked p
+    where j.subsystem = p.subsystem and j.key = p.key
+), obsolete as materialized (
+    select p.* from published p
+    cross join lateral (
+        select from gaia.scheduled_job where subsystem = p.subsystem and key = p.key and due_at + interval '0' = p.due_at
+        for update skip locked
+    ) a
+), done as (
+    delete from gaia.scheduled_job a using obsolete p where a.subsystem = p.subsystem and a.key = p.key
+    returning 1
+)
+select count(*) as done from done;
+
+-- name: runNow
+-- Ends the wait of a delayed job or a retry, but not of a job that waits for other jobs.
+-- $1 subsystem, $2 key
+with job as (
+    update gaia.job j
+    set not_before = now()
+    where j.subsystem = $1 and j.key = $2 and j.state in ('scheduled', 'retrying') and j.not_before > now()
+      and j.not_before < gaia.never()
+      and exists (select from gaia.scheduled_job where subsystem = $1 and key = $2 and reason in ('scheduled', 'retry'))
+    returning 1
+)
+update gaia.scheduled_job set due_at = now()
+where subsystem = $1 and key = $2 and exists (select from job);

@@ -1,0 +1,180 @@
+-- Jobs that wait for other jobs. The functions are in Schema/workflows.sql.
+
+-- name: hasDependencies
+-- Whether each of these jobs waits, or waited, for all of its upstream jobs.
+-- $1 subsystems, $2 keys, $3 lists of upstream jobs as JSON
+select gaia.has_dependencies(subsystem, key, after::jsonb)
+from unnest($1::text[], $2::text[], $3::text[]) with ordinality as w (subsystem, key, after, position)
+order by position;
+
+-- name: makeWait
+-- Follows `SQL.schedule` in its transaction. Lets the jobs that it has added wait for their upstream jobs. Returns the jobs that
+-- were deleted again because they would close a cycle.
+-- $1 subsystems, $2 keys, $3 lists of upstream jobs as JSON
+with added as materialized (
+    select w.* from unnest($1::text[], $2::text[], $3::text[]) as w (subsystem, key, after)
+    where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = w.subsystem and j.key = w.key)
+)
+select subsystem, key from added where not gaia.make_wait(subsystem, key, after::jsonb);
+
+-- name: withdrawDependents
+-- Follows `SQL.makeWait` in its transaction. If one of these jobs was not added, it may be a conflict. So this deletes the jobs
+-- that the transaction has added and that wait for it, directly or through others. Returns them.
+-- $1 subsystems, $2 keys
+with recursive doubtful (subsystem, key, is_added) as (
+    select w.subsystem, w.key, false from unnest($1::text[], $2::text[]) as w (subsystem, key)
+    where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = w.subsystem and j.key = w.key) is not true
+    union
+    select d.subsystem, d.key, true from doubtful n, lateral (
+        select subsystem, key from gaia.dependency
+        where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key offset 0) d
+    where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = d.subsystem and j.key = d.key)
+), dependencies as (
+    delete from gaia.dependency d using doubtful n where n.is_added and d.subsystem = n.subsystem and d.key = n.key
+)
+delete from gaia.job j using doubtful n where n.is_added and j.subsystem = n.subsystem and j.key = n.key
+returning j.subsystem, j.key;
+
+-- name: fanOut
+-- $1 subsystem, $2 key and $3 token of the attempt, $4 traceparent, $5 jobs, $6 what they wait for, $7 subsystem and $8 key of the
+-- job that waits for them, or null, $9 always
+select gaia.fan_out($1, $2, $3, $4, $5::text::jsonb, $6::text::jsonb, $7, $8, $9) as answer;
+
+-- name: upstreamResults
+-- A page of the jobs that a job has waited for, with their outputs. A dead-lettered job counts as discarded.
+-- $1 subsystem, $2 key, $3 subsystem and $4 key of the first upstream job, $5 at most
+select d.upstream_subsystem, d.upstream_key,
+    coalesce(u.state, (select 'discarded' from gaia.dead_letter where subsystem = d.upstream_subsystem and key = d.upstream_key)),
+    u.output
+from (
+    select upstream_subsystem, upstream_key from gaia.dependency
+    where subsystem = $1 and key = $2 and (upstream_subsystem, upstream_key) >= ($3, $4)
+    order by upstream_subsystem, upstream_key
+    limit $5::int8
+) d
+left join lateral (
+    select state, output from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
+) u on true
+order by d.upstream_subsystem, d.upstream_key;
+
+-- name: dependencyReview
+-- Compares a page of open dependencies with the ledger. It only reads. Returns those that need a change, with a verdict, and the
+-- last one of a full page. The verdict is the new state of the dependency, or why its job must be cancelled ('cancelled',
+-- 'dropped', 'absent'), or 'unchecked' if it could be part of a cycle.
+-- $1 to $4 the dependency before the first, $5 the size of a page
+with page as materialized (
+    select *, row_number() over (order by subsystem, key, upstream_subsystem, upstream_key) = $5::int8 as is_last
+    from (
+        select * from gaia.dependency
+        where state in ('waiting', 'blocked') and (subsystem, key, upstream_subsystem, upstream_key) > ($1, $2, $3, $4)
+        order by subsystem, key, upstream_subsystem, upstream_key
+        limit $5::int8
+    ) d
+), judged as materialized (
+    select d.subsystem, d.key, d.upstream_subsystem, d.upstream_key, d.is_last, nullif(case
+        when j.not_before is distinct from gaia.never() then 'closed'
+        when u.state = 'succeeded' or d.always and u.state in ('discarded', 'cancelled', 'indeterminate') then 'met'
+        when u.state = 'cancelled' then 'cancelled'
+        -- An operator has dropped it, or has resolved it as discarded.
+        when u.state = 'discarded' and not exists (
+            select from gaia.discarded_job f where f.subsystem = d.upstream_subsystem and f.key = d.upstream_key offset 0)
+        then 'dropped'
+        when u.state in ('discarded', 'indeterminate') then 'blocked'
+        when m.verdict is not null then case when d.always then 'met' else m.verdict end
+        when u.state is null and d.state = 'waiting' and d.since < now() - interval '7 days' then 'absent'
+        when u.not_before = gaia.never() and d.state = 'waiting' and not d.acyclic then 'unchecked'
+        else 'waiting' end, d.state) as verdict
+    from page d
+    left join lateral (select not_before from gaia.job where subsystem = d.subsystem and key = d.key offset 0) j on true
+    left join lateral (
+        select state, not_before from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
+    ) u on true
+    left join lateral (
+        select case
+            when dropped_at is not null then 'dropped'
+            when exists (select from gaia.cancellation c where c.subsystem = l.subsystem and c.key = l.key offset 0) then 'cancelled'
+            else 'blocked' end as verdict
+        from gaia.dead_letter l
+        where u.state is null and subsystem = d.upstream_subsystem and key = d.upstream_key
+          and (dropped_at is null or dropped_at >= d.since or d.state = 'blocked')
+        offset 0
+    ) m on true
+)
+select * from judged where verdict is not null or is_last;
+
+-- name: dependencySettle
+-- Applies verdicts of `SQL.dependencyReview`, job by job. Returns the number of jobs whose dependencies have changed.
+-- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key, $6 verdict
+select count(*) filter (where gaia.settle_dependencies(subsystem, key, subsystems, keys, verdicts)) as changed
+from (
+    select subsystem, key, array_agg(upstream_subsystem) as subsystems, array_agg(upstream_key) as keys,
+        array_agg(verdict) as verdicts
+    from unnest($2::text[], $3::text[], $4::text[], $5::text[], $6::text[])
+        as v (subsystem, key, upstream_subsystem, upstream_key, verdict)
+    where exists (select from gaia.leader where term = $1)
+    group by subsystem, key
+    order by subsystem, key
+) job;
+
+-- name: dependencyCycles
+-- Checks dependencies for cycles. In a long chain each check is slow, so after 20 ms the rest is left to the next review.
+-- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key
+select count(case when position = 1 or clock_timestamp() < statement_timestamp() + interval '20 milliseconds'
+    then gaia.break_cycle(subsystem, key, upstream_subsystem, upstream_key) end)
+from unnest($2::text[], $3::text[], $4::text[], $5::text[])
+    with ordinality as v (subsystem, key, upstream_subsystem, upstream_key, position)
+where exists (select from gaia.leader where term = $1);
+
+-- name: relatedJobs
+-- The jobs that a job waits for, or those that wait for it, in groups with some examples each. Groups that need an operator come
+-- first. Besides the states of the ledger there are 'waiting' (for other jobs), 'blocked', 'dead-lettered' and 'absent'.
+-- $1 subsystem, $2 key, $3 true for upstream jobs, $4 examples per group, $5 groups at most
+with related as (
+    select upstream_subsystem as subsystem, upstream_key as key, always
+    from gaia.dependency where $3::bool and subsystem = $1 and key = $2
+    union all
+    select subsystem, key, always from gaia.dependency where not $3 and upstream_subsystem || '/' || upstream_key = $1 || '/' || $2
+), grouped as (
+    select r.subsystem, j.type, coalesce(j.state, m.state, 'absent') as state, r.always, count(*) as jobs,
+        to_json((array_agg(r.key))[1:$4::int4])::text as examples
+    from related r
+    left join lateral (
+        select type, case when not_before = gaia.never() then gaia.wait_of(subsystem, key, not_before) else state end as state
+        from gaia.job where subsystem = r.subsystem and key = r.key offset 0
+    ) j on true
+    left join lateral (
+        select 'dead-lettered' as state from gaia.dead_letter
+        where j.state is null and subsystem = r.subsystem and key = r.key and dropped_at is null offset 0
+    ) m on true
+    group by 1, 2, 3, 4
+)
+select *, (sum(jobs) over ())::int8 as total
+from grouped
+order by state in ('discarded', 'indeterminate', 'dead-lettered') and not always desc, state = 'blocked' desc,
+    state = 'succeeded' or always and state in ('discarded', 'cancelled', 'indeterminate', 'dead-lettered'),
+    state, subsystem, type, always
+limit $5::int8;
+
+-- name: blockedUpstream
+-- The nearest blocked job that a job waits for, directly or through others. It looks at 10,000 jobs at most.
+-- $1 subsystem, $2 key
+with recursive upstream (subsystem, key) as (
+    select $1::text, $2::text where exists (select from gaia.dependency where state = 'blocked')
+    union
+    select d.* from upstream n, lateral (
+        select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = n.subsystem and key = n.key offset 0) d
+)
+select subsystem, key from (select * from upstream offset 1 limit 10000) u
+where exists (select from gaia.dependency d where d.subsystem = u.subsystem and d.key = u.key and d.state = 'blocked' offset 0)
+limit 1;
+
+-- name: dependents
+-- The number of jobs that cannot run unless these jobs succeed, directly or through others. $1 jobs as SUBSYSTEM/KEY
+with recursive downstream (job, is_first) as (
+    select unnest($1::text[]), true
+    union
+    select d.job, false from downstream n, lateral (
+        select subsystem || '/' || key as job from gaia.open_dependency
+        where upstream_subsystem || '/' || upstream_key = n.job and not always offset 0) d
+)
+select count(*) from downstream where not is_first;

@@ -1,2 +1,0 @@
--- $1 id
-delete from gaia.api_key where id = $1

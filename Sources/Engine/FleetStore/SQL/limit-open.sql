@@ -1,2 +1,0 @@
--- $1 name
-select gaia.limit_open($1) as opened

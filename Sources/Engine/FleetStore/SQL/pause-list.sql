@@ -1,1 +1,0 @@
-select scope, reason, since from gaia.pause order by scope

@@ -1,2 +1,0 @@
--- $1 worker, $2 epoch, $3 request
-select gaia.withdraw_claims($1, $2, $3)::text

@@ -1,0 +1,223 @@
+-- Functions for services and operators: enqueue, cancel, replay and resolve jobs. Each takes effect when the caller's transaction
+-- commits.
+
+-- Enqueues a job in the caller's transaction. The job is published after the commit, and never if the transaction is rolled back.
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-17');
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-18', delay => interval '5 minutes');
+-- Returns 'scheduled', or 'duplicate' if the same job exists already. A different job with the same key is an error:
+-- unique_violation (23505). So is a malformed type or key, or a type that the fleet does not know: invalid_parameter_value
+-- (22023). An unknown type is an error and not a warning, because hardly any program reads warnings, and the job would wait for
+-- ever.
+create or replace function gaia.enqueue(
+    type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, urgent boolean default false
+) returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    answer text := gaia.enqueue_known(
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent);
+    refusal record;
+begin
+    -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
+    if answer = 'scheduled' and not gaia.takes(type) then
+        select * into refusal from gaia.type_refusal(type);
+        raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
+    end if;
+    return answer;
+end
+$$;
+
+-- Does what gaia.enqueue does, without the check that the fleet knows the type.
+create or replace function gaia.enqueue_known(
+    type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, urgent boolean default false
+) returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    the_subsystem text := split_part(type, '.', 1);
+    made boolean;
+    existing gaia.job;
+    is_same boolean;
+begin
+    if type is null or type !~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' or octet_length(type) > 120
+        or octet_length(the_subsystem) > 40 or the_subsystem = 'urgent' then
+        raise exception '''%'' is not a job type', type using errcode = 'invalid_parameter_value',
+            hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, as in api.request.v1';
+    end if;
+    if key is null or octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then
+        raise exception 'the idempotency key must be 1 to 200 bytes of printable text'
+            using errcode = 'invalid_parameter_value', hint = 'hash a longer one';
+    end if;
+    if payload is null or jsonb_typeof(payload) <> 'object' then
+        raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
+    end if;
+    if greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject)) > 255 then
+        raise exception 'reply_to, correlation_id and subject can have at most 255 bytes each'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
+        or delay not between interval '0' and interval '100 years'
+        or deadline <= interval '0' or deadline > interval '100 years' or urgent is null then
+        raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 100 years, deadline above 0'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    if backoff !~ '^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$' then
+        raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
+            hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
+    end if;
+    loop
+        insert into gaia.job (
+            subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
+            not_before, deadline, backoff, urgent)
+        values (
+            the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
+            'sql', now() + delay, deadline, backoff, urgent)
+        on conflict on constraint job_pkey do nothing
+        returning true into made;
+        exit when made;
+        continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
+        select j.* into existing from gaia.job j where j.subsystem = the_subsystem and j.key = key;
+        -- The other job may have been deleted meanwhile.
+        exit when found;
+    end loop;
+    if made then
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, key, now() + delay, 'scheduled');
+        if delay = interval '0' then
+            perform pg_notify('gaia_scheduled_job', '');
+        end if;
+        return 'scheduled';
+    end if;
+    begin
+        is_same := existing.type = type and existing.payload::jsonb = payload;
+    exception when data_exception then
+        -- The existing payload is valid JSON that jsonb cannot store, such as "\u0000". So it differs from this one.
+        is_same := false;
+    end;
+    if is_same then
+        return 'duplicate';
+    end if;
+    raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem
+        using errcode = 'unique_violation',
+        hint = 'use another key for this job';
+end $$;
+
+-- Cancels a job in any state. Other services can call it too, in their own transactions.
+--   select gaia.cancel('api', 'order-17', 'the customer left');
+-- Returns 'cancelled' (the job had not started), 'requested' (it runs; its worker cancels it), 'noted' (there is no such job yet;
+-- it is cancelled if it arrives within a week), or 'finished' (too late).
+create or replace function gaia.cancel(the_subsystem text, the_key text, the_reason text default 'cancelled') returns text
+language plpgsql as $$
+declare
+    found_state text;
+begin
+    if the_subsystem is null or the_key is null then
+        raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
+    end if;
+    the_reason := coalesce(the_reason, 'cancelled');
+    select state into found_state from gaia.job
+    where subsystem = the_subsystem and key = the_key for no key update;
+    if found_state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then
+        return 'finished';
+    end if;
+    insert into gaia.cancellation (subsystem, key, reason) values (the_subsystem, the_key, left(the_reason, 500))
+    on conflict (subsystem, key) do nothing;
+    if found_state is null or found_state = 'running' then
+        -- Also if there is no such job yet: a statement that does not see this request may be claiming it right now.
+        perform pg_notify('gaia_control', '');
+        return case when found_state is null then 'noted' else 'requested' end;
+    end if;
+    update gaia.job
+    set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
+        errors = gaia.with_error(errors, jsonb_build_object('kind', 'cancelled', 'code', 'cancelled', 'message',
+            left(the_reason, 500), 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+    where subsystem = the_subsystem and key = the_key;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
+    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
+    perform pg_notify('gaia_scheduled_job', '');
+    -- A repeat of the job may wait in a paused queue.
+    perform pg_notify('gaia_control', '');
+    return 'cancelled';
+end $$;
+
+-- Runs a discarded job again under its own key, from its first attempt. Its errors are kept. A job in any other state is not
+-- changed, so that no effect is repeated. Returns 'replayed', the job's state, or 'unknown'.
+create or replace function gaia.replay(the_subsystem text, the_key text, the_payload text default null) returns text
+language plpgsql as $$
+declare
+    found_state text;
+begin
+    if json_typeof(the_payload::json) <> 'object' then
+        raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
+    end if;
+    select state into found_state from gaia.job
+    where subsystem = the_subsystem and key = the_key for no key update;
+    if found_state is distinct from 'discarded' then
+        return coalesce(found_state, 'unknown');
+    end if;
+    update gaia.job
+    set state = 'queued', token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null,
+        not_before = null, progress = null, replayed_at = now(), deadline_at = null,
+        payload = coalesce(the_payload, payload),
+        payload_hash = sha256(convert_to(coalesce(the_payload, payload), 'UTF8')),
+        errors = gaia.with_error(errors, jsonb_build_object('kind', 'replayed', 'code', 'replayed', 'message',
+            'run again by an operator' || case when the_payload is null then '' else ', with another payload' end,
+            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+    where subsystem = the_subsystem and key = the_key;
+    delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
+    -- An old request to cancel the job would end it again.
+    delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
+    on conflict (subsystem, key) do update set due_at = now(), reason = 'scheduled', worker = null, epoch = null;
+    perform pg_notify('gaia_scheduled_job', '');
+    return 'replayed';
+end $$;
+
+-- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
+-- succeeded (with this output), that it failed, or that it runs again. Returns 'resolved', the job's state, or 'unknown'.
+create or replace function gaia.resolve(
+    the_subsystem text, the_key text, decision text, the_output text default null, the_reason text default ''
+) returns text
+language plpgsql as $$
+declare
+    found_state text;
+begin
+    if decision is null or decision not in ('succeeded', 'discarded', 'retry') then
+        raise exception 'the decision must be succeeded, discarded or retry, not %', coalesce(decision, 'null')
+            using errcode = 'invalid_parameter_value';
+    end if;
+    -- Fails if it is not JSON, because it becomes part of the job's result.
+    perform the_output::json;
+    select state into found_state from gaia.job
+    where subsystem = the_subsystem and key = the_key for no key update;
+    if found_state is distinct from 'indeterminate' then
+        return coalesce(found_state, 'unknown');
+    end if;
+    update gaia.job
+    set state = case decision when 'retry' then 'queued' else decision end,
+        token = token + 1,
+        crashes = 0,
+        -- The lost attempt was not the job's fault, so it gets another one.
+        attempts_max = case decision when 'retry' then greatest(attempts_max, attempt + 1) else attempts_max end,
+        output = case decision when 'succeeded' then coalesce(the_output, 'null') end,
+        finished_at = case decision when 'retry' then null else now() end,
+        -- As for a replayed job, its age and its deadline start again.
+        replayed_at = case decision when 'retry' then now() else replayed_at end,
+        deadline_at = case when decision <> 'retry' then deadline_at end,
+        errors = gaia.with_error(errors, jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message',
+            left('resolved by an operator: ' || decision || coalesce(', ' || nullif(the_reason, ''), ''), 500),
+            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+    where subsystem = the_subsystem and key = the_key;
+    if decision = 'retry' then
+        -- An old request to cancel the job would end it again.
+        delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    end if;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    values (the_subsystem, the_key, now(), case decision when 'retry' then 'scheduled' else 'answer' end)
+    on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
+    perform pg_notify('gaia_scheduled_job', '');
+    return 'resolved';
+end $$;

@@ -1,0 +1,316 @@
+-- Memories of users, with their words and vectors (docs/memory.md).
+--
+-- Each change first locks its row of gaia.memory_user, so the changes of one user run one after another. The functions raise errors
+-- with the SQLSTATE GM and an HTTP status, such as GM404. No message contains the text of a memory.
+
+-- The stems of a text, each with the user's id in front. So the index finds a word of one user without reading those of others.
+-- Chinese and Japanese have no spaces, so each of their characters counts as a word. The setting hides notices about long words.
+create or replace function gaia.memory_words(owner bigint, language text, content text) returns text[]
+language plpgsql stable set client_min_messages = warning as $$
+begin
+    content := regexp_replace(normalize(content, nfkc), '[\u3040-\u30ff\u3400-\u9fff]', ' \& ', 'g');
+    return array(
+        select distinct owner || ':' || left(word, 100)
+        from unnest(tsvector_to_array(to_tsvector(language::regconfig, content))) word);
+end $$;
+
+-- Whether a memory passes the filters. A filter that is null passes all.
+create or replace function gaia.memory_passes(
+    m gaia.memory, type text, tags text[], session text, since timestamptz, until timestamptz, replaced boolean
+) returns boolean
+language sql immutable as $$
+    select (m.type = type and m.tags @> tags and m.session = session and m.created_at >= since and m.created_at < until
+        and (replaced or m.ended_at is null)) is not false
+$$;
+
+create or replace function gaia.memory_document(m gaia.memory) returns json
+language sql stable set timezone = 'UTC' as $$
+    select json_build_object(
+        'id', m.id, 'user', (select name from gaia.memory_user where id = m.owner), 'type', m.type, 'content', m.content,
+        'tags', m.tags, 'metadata', m.metadata, 'session', nullif(m.session, ''), 'source', nullif(m.source, ''),
+        'language', m.language, 'created_at', m.created_at, 'updated_at', m.updated_at, 'ended_at', m.ended_at,
+        'replaced_by', m.replaced_by, 'accesses', m.accesses, 'accessed_at', m.accessed_at)
+$$;
+
+-- Notes that a job has the text of these memories. Returns those that still exist: the job must drop the others.
+create or replace function gaia.memory_note_job(the_key text, the_owner bigint, ids bigint[]) returns bigint[]
+language plpgsql as $$
+begin
+    perform from gaia.memory_user where id = the_owner for key share;
+    if not found then
+        return '{}';
+    end if;
+    -- Each new row removes two whose jobs have aged out, so the table follows the ledger.
+    delete from gaia.memory_job n
+    where n.key = any (array(
+            select key from gaia.memory_job where owner = the_owner order by created_at limit 2 for update skip locked))
+      and not exists (select from gaia.job j where j.subsystem = 'memory' and j.key = n.key);
+    insert into gaia.memory_job as n (key, owner, memories) values (the_key, the_owner, ids)
+    on conflict (key) do update set owner = the_owner, memories = n.memories || ids, created_at = now();
+    return array(select id from gaia.memory where id = any (ids));
+end $$;
+
+-- Stores a memory, unless the user has a current one with the same type and text.
+create or replace function gaia.memory_add(
+    the_principal text, the_user text, the_type text, the_content text, the_language text, the_tags text[], the_metadata json,
+    the_session text, the_source text, replaces bigint, memories_max integer, job_key text, out document json, out is_new boolean)
+language plpgsql as $$
+declare
+    hash constant bytea := sha256(convert_to(the_content, 'UTF8'));
+    u gaia.memory_user;
+    m gaia.memory;
+    old gaia.memory;
+    stems text[];
+begin
+    if not exists (select from pg_ts_config where cfgname = the_language and pg_ts_config_is_visible(oid)) then
+        raise exception 'the database cannot stem this language; use one of: %',
+            (select string_agg(cfgname, ', ' order by cfgname) from pg_ts_config where pg_ts_config_is_visible(oid))
+            using errcode = 'GM422';
+    end if;
+    loop
+        select * into u from gaia.memory_user where principal = the_principal and name = the_user for no key update;
+        exit when found;
+        insert into gaia.memory_user (principal, name) values (the_principal, the_user) on conflict do nothing;
+    end loop;
+    -- An earlier attempt of this job may have stored it, and since then it may have been changed or replaced.
+    select k.* into m
+    from gaia.memory_job n
+    join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at
+    join gaia.memory k on k.id = n.memories[1]
+    where n.key = job_key and n.owner = u.id;
+    if found then
+        select gaia.memory_document(m), false into document, is_new;
+        return;
+    end if;
+
+    select * into m from gaia.memory where owner = u.id and content_hash = hash and type = the_type and ended_at is null;
+    is_new := not found;
+    if is_new then
+        if u.memories >= memories_max then
+            raise exception 'the user has % memories; delete some, or raise memory.per_user', u.memories using errcode = 'GM409';
+        end if;
+        stems := gaia.memory_words(u.id, the_language, the_content);
+        insert into gaia.memory (owner, length, type, session, tags, language, source, metadata, content, content_hash, words)
+        values (
+            u.id, cardinality(stems), the_type, the_session, the_tags, the_language, the_source, the_metadata, the_content, hash,
+            stems)
+        returning * into m;
+        insert into gaia.memory_pending (model, memory) select id, m.id from gaia.memory_model;
+        update gaia.memory_user
+        set memories = memories + 1, languages = array_remove(languages, the_language) || the_language
+        where id = u.id;
+    end if;
+
+    if replaces <> m.id then
+        select * into old from gaia.memory where id = replaces and owner = u.id;
+        if not found then
+            raise exception 'this user has no memory %; check ''replaces''', replaces using errcode = 'GM404';
+        elsif old.replaced_by <> m.id then
+            raise exception 'memory % was already replaced by %; replace that one', replaces, old.replaced_by
+                using errcode = 'GM409';
+        end if;
+        update gaia.memory set replaced_by = m.id where owner = u.id and ended_at is not null and replaced_by = replaces;
+        update gaia.memory set replaced_by = m.id, ended_at = coalesce(ended_at, now()) where id = replaces;
+    end if;
+    if job_key is not null then
+        perform gaia.memory_note_job(job_key, u.id, array[m.id]);
+    end if;
+    document := gaia.memory_document(m);
+end $$;
+
+-- Changes a memory. A null keeps the value. Returns null if the principal has no such memory.
+create or replace function gaia.memory_change(
+    the_principal text, the_id bigint, the_type text, the_content text, the_tags text[], the_metadata json, the_session text,
+    the_source text) returns json
+language plpgsql as $$
+declare
+    m gaia.memory;
+    other bigint;
+begin
+    perform from gaia.memory_user
+    where id = (select owner from gaia.memory where id = the_id) and principal = the_principal for no key update;
+    select * into m from gaia.memory where id = the_id and found;
+    if not found then
+        return null;
+    end if;
+    if the_content <> m.content then
+        m.content := the_content;
+        m.content_hash := sha256(convert_to(the_content, 'UTF8'));
+        m.words := gaia.memory_words(m.owner, m.language, the_content);
+        delete from gaia.memory_vector where memory = the_id;
+        update gaia.memory_user set vector_removals = vector_removals + 1 where id = m.owner;
+    else
+        the_content := null;
+    end if;
+    m.type := coalesce(the_type, m.type);
+    select id into other from gaia.memory
+    where owner = m.owner and content_hash = m.content_hash and type = m.type and ended_at is null and id <> the_id;
+    if found and m.ended_at is null then
+        raise exception 'memory % already has this type and text; delete one of them', other using errcode = 'GM409';
+    end if;
+    update gaia.memory
+    set type = m.type, content = m.content, content_hash = m.content_hash, words = m.words, length = cardinality(m.words),
+        tags = coalesce(the_tags, tags), metadata = coalesce(the_metadata, metadata), session = coalesce(the_session, session),
+        source = coalesce(the_source, source), updated_at = now()
+    where id = the_id
+    returning * into m;
+    -- A job that is embedding the old text loses the row, so its vector is not saved.
+    insert into gaia.memory_pending (model, memory)
+    select id, the_id from gaia.memory_model where the_content is not null order by id
+    on conflict (model, memory) do update set job = null;
+    return gaia.memory_document(m);
+end $$;
+
+-- Deletes one memory, or a user with all memories. Also removes their texts from the ledger. Returns the number of memories.
+create or replace function gaia.memory_delete(the_principal text, the_user text, the_id bigint) returns integer
+language plpgsql as $$
+declare
+    u gaia.memory_user;
+    keys text[];
+    running text;
+begin
+    -- This lock also keeps new jobs from noting a memory.
+    select * into u from gaia.memory_user
+    where principal = the_principal and id = coalesce(
+        (select owner from gaia.memory where id = the_id),
+        (select id from gaia.memory_user where principal = the_principal and name = the_user))
+    for update;
+    if not found then
+        return 0;
+    end if;
+
+    -- A newer job can have the key of one that has aged out.
+    keys := array(
+        select n.key from gaia.memory_job n
+        join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at
+        where n.owner = u.id and (the_id is null or the_id = any (n.memories)));
+    -- A running job would write the text into its output after the deletion. It ends within milliseconds, unless its worker died.
+    for round in 1..100 loop
+        exit when not exists (select from gaia.job where subsystem = 'memory' and key = any (keys) and state = 'running');
+        perform pg_sleep(0.02);
+    end loop;
+    select min(key) filter (where state = 'running') into running
+    from (select key, state from gaia.job where subsystem = 'memory' and key = any (keys) order by key for no key update) j;
+    if running is not null then
+        raise exception 'nothing was deleted, because the job memory/% still uses a memory; try again when it has ended', running
+            using errcode = 'GM503';
+    end if;
+    -- A retry would store the memory again.
+    perform gaia.cancel('memory', key, 'its memory was deleted')
+    from gaia.job where subsystem = 'memory' and key = any (keys) and finished_at is null order by key;
+    -- The payload stays valid and the hash stays, so that a repeat of the job still gets an answer and runs nothing.
+    update gaia.job
+    set payload = '{"content":"(deleted)","query":"(deleted)","user":"(deleted)"}',
+        output = case when output is not null then '{"deleted":true}' end
+    where subsystem = 'memory' and key = any (keys);
+
+    if the_id is null then
+        delete from gaia.memory_user where id = u.id;
+        return u.memories;
+    end if;
+    delete from gaia.memory_job where owner = u.id and the_id = any (memories);
+    delete from gaia.memory where id = the_id;
+    if not found then
+        return 0;
+    end if;
+    update gaia.memory set replaced_by = null where owner = u.id and ended_at is not null and replaced_by = the_id;
+    update gaia.memory_user set memories = memories - 1, vector_removals = vector_removals + 1 where id = u.id;
+    return 1;
+end $$;
+
+-- Registers a model. The leader then embeds all memories with it.
+create or replace function gaia.memory_add_model(the_name text, the_dimensions integer) returns void
+language plpgsql as $$
+begin
+    if not exists (select from gaia.memory_model where name = the_name and dimensions = the_dimensions) then
+        -- Waits for memories that are being stored. They have not seen the model, so they must count as older.
+        lock table gaia.memory in share mode;
+        insert into gaia.memory_model (name, dimensions, first_memory, backfill_below, is_ready)
+        select the_name, the_dimensions, coalesce(max(id) + 1, 0), coalesce(max(id) + 1, 0), max(id) is null from gaia.memory
+        on conflict do nothing;
+    end if;
+end $$;
+
+-- Ends the batch of a job. `numbers` has the vectors of `ids`, one after another. Returns how many were saved.
+create or replace function gaia.memory_save_vectors(job_key text, ids bigint[], numbers real[]) returns integer
+language plpgsql as $$
+declare
+    size constant integer := cardinality(numbers) / nullif(cardinality(ids), 0);
+    saved integer := 0;
+    one record;
+    next_version bigint;
+    the_vector real[];
+begin
+    perform from gaia.memory_user where id = any (array(select owner from gaia.memory where id = any (ids)))
+    order by id for no key update;
+    for one in delete from gaia.memory_pending where job = job_key returning model, memory, array_position(ids, memory) as place loop
+        continue when one.place is null;
+        update gaia.memory_user set vector_version = vector_version + 1
+        where id = (select owner from gaia.memory where id = one.memory)
+        returning vector_version into next_version;
+        continue when not found;
+        the_vector := numbers[(one.place - 1) * size + 1 : one.place * size];
+        insert into gaia.memory_vector (memory, owner, version, model, signs, embedding)
+        select id, owner, next_version, one.model, gaia.memory_signs(the_vector), the_vector from gaia.memory where id = one.memory
+        on conflict do nothing;
+        saved := saved + 1;
+    end loop;
+    return saved;
+end $$;
+
+create or replace function gaia.memory_signs(numbers real[]) returns bit varying
+language sql immutable as $$
+    select array_to_string(array(select (number > 0)::integer from unnest(numbers) number), '')::bit varying
+$$;
+
+-- The leader's round: turns the memories that wait for a vector into jobs. Returns the milliseconds until the next round.
+-- A model has at most 8 jobs at a time, so an outage of the service or a change of the model does not flood the queue.
+create or replace function gaia.memory_tick() returns integer
+language plpgsql as $$
+declare
+    batch_size constant integer := 32;
+    jobs_max constant integer := 8;
+    backfill_size constant integer := 1000;
+    pause integer := 2000;
+    m gaia.memory_model;
+    jobs text[];
+    new_key text;
+begin
+    for m in select * from gaia.memory_model order by id loop
+        pause := least(pause, 250);
+        if m.backfill_below > 0 and not exists (select from gaia.memory_pending where model = m.id offset backfill_size) then
+            with older as (
+                select id from gaia.memory where id < m.backfill_below order by id desc limit backfill_size
+            ), added as (
+                insert into gaia.memory_pending (model, memory) select m.id, id from older on conflict do nothing
+            )
+            update gaia.memory_model set backfill_below = (select coalesce(min(id), 0) from older) where id = m.id;
+        elsif m.backfill_below = 0 and not m.is_ready then
+            update gaia.memory_model set is_ready = true
+            where id = m.id and not exists (select from gaia.memory_pending where model = m.id and memory < m.first_memory);
+        end if;
+
+        -- The rows of a job that was discarded or cancelled go to a new job.
+        jobs := array(
+            select p.job from (select distinct job, model from gaia.memory_pending where job is not null) p
+            where p.model = m.id
+              and (select finished_at is null from gaia.job j where j.subsystem = 'memory' and j.key = p.job));
+        update gaia.memory_pending set job = null
+        where ctid = any (array(
+            select ctid from gaia.memory_pending where job is not null and job <> all (jobs) and model + 0 = m.id
+            for update skip locked));
+
+        for slot in cardinality(jobs) + 1 .. jobs_max loop
+            new_key := 'embed-' || gen_random_uuid();
+            -- New memories go first.
+            update gaia.memory_pending set job = new_key
+            where model = m.id and memory = any (array(
+                select memory from gaia.memory_pending where model = m.id and job is null
+                order by memory desc limit batch_size for update skip locked));
+            exit when not found;
+            perform gaia.enqueue_known('memory.embed.v1', jsonb_build_object('model', m.name, 'dimensions', m.dimensions), new_key);
+            pause := 50;
+        end loop;
+    end loop;
+    return pause;
+end $$;

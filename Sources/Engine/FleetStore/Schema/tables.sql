@@ -1,0 +1,507 @@
+-- The tables of the engine. Their functions, views and triggers are in the other files of this folder.
+
+-- Failovers and restores: see timeline.sql.
+
+-- One row for each change of gaia.server that the leader has noticed.
+create table gaia.timeline (
+    id bigint primary key,
+    started_at timestamptz not null,
+    wal_timeline text not null,
+    database_oid oid not null,
+    table_oid oid not null,
+    system_id bigint not null,
+    -- 'crash': the server crashed, which loses nothing, or it was started from a copy of its files. They look the same.
+    cause text not null check (cause in ('first', 'restart', 'crash', 'failover', 'restore')),
+    -- No token below this is issued any more.
+    token_floor bigint not null,
+    noticed_at timestamptz not null default now(),
+    -- Commits after this time may be lost. Null for 'first' and 'restart'.
+    lost_since timestamptz
+);
+
+-- Has one row. PostgreSQL empties unlogged tables after a crash, and leaves them out of base backups.
+create unlogged table gaia.intact (only_row boolean primary key default true check (only_row));
+
+-- Workers: one row per process, however many jobs it runs, so renewing a lease is one update.
+
+create sequence gaia.worker_id;
+create table gaia.worker (
+    -- From gaia.next_number: timeline.sql sets the default.
+    id bigint primary key,
+    name text not null,
+    host text not null,
+    process_id integer not null,
+    version text not null,
+    subsystems text[] not null,
+    slots integer not null,
+    busy integer not null default 0,
+    -- Slots and jobs of each subsystem: {"api": {"slots": 20, "busy": 3, "waiting": 0}}.
+    load jsonb not null default '{}',
+    -- Rises when the worker loses or releases its lease. Other workers can then claim the jobs of the old epoch.
+    epoch integer not null default 1,
+    state text not null default 'live' check (state in ('live', 'draining', 'gone')),
+    lease_until timestamptz not null,
+    started_at timestamptz not null default now(),
+    renewed_at timestamptz not null default now(),
+    gone_at timestamptz,
+    -- It has reported the messages that it held after this time: see gaia.queue.
+    reported_at timestamptz,
+    -- The broker may have lost messages that the worker had received. If it dies before this time, its last results are published
+    -- again. '-infinity' when that is done.
+    doubted_until timestamptz,
+    -- 'push': gets its jobs from the broker. 'pull': claims them over HTTP. 'intake': moves jobs from the broker to the ledger.
+    mode text not null default 'push' check (mode in ('push', 'pull', 'intake')),
+    -- The setting worker.release.
+    release text,
+    -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers differ, and
+    -- gaia.job_type has only the schema of the one that started last.
+    types jsonb not null default '{}',
+    -- Equal for workers with the same types and schemas. Statements read `types`, which is large, from only one of them.
+    types_hash bytea
+);
+create index worker_present on gaia.worker (id) where state <> 'gone';
+
+-- Jobs: one row per idempotency key. This is the record of what happened to each job; the broker only holds the messages that
+-- are still to be delivered.
+
+-- State and claim change with every attempt, so no index contains them. The fill factor leaves free space, so that an update
+-- stays on its page. Jobs that must be found by time are in gaia.scheduled_job.
+create table gaia.job (
+    subsystem text not null,
+    key text not null,
+    type text not null,
+    state text not null check (state in
+        ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate')),
+
+    attempt integer not null default 0,
+    -- 0 until the first claim if the producer left it to the type.
+    attempts_max integer not null,
+    -- The fencing token. It rises with each claim and is computed from the row, never from what a worker sends. After a
+    -- failover or a restore it jumps: see gaia.token_floor.
+    token bigint not null default 0,
+    worker bigint,
+    epoch integer,
+    -- How many workers died while they ran the job.
+    crashes smallint not null default 0,
+    -- Whether the worker runs nothing else during this attempt, because of those crashes.
+    alone boolean not null default false,
+    -- False if the job's effect must not be repeated: if its worker dies, the job becomes indeterminate.
+    repeatable boolean not null default true,
+    urgent boolean not null default false,
+    -- The producer's own backoff, such as 'exponential 1s 10m'.
+    backoff text,
+
+    -- In canonical form, except for jobs from SQL: the dispatcher normalises their payload before it publishes them.
+    payload text not null,
+    -- SHA-256 of the payload, to compare repeats. Null until the payload is normalised; until then nobody can claim the job.
+    payload_hash bytea,
+    reply_to text,
+    correlation_id text,
+    subject text,
+    traceparent text,
+    producer text,
+
+    created_at timestamptz not null default now(),
+    not_before timestamptz,
+    -- When a delayed job was first due. Its age counts from then.
+    due_at timestamptz,
+    -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
+    deadline interval,
+    deadline_at timestamptz,
+    claimed_at timestamptz,
+    -- When an operator ran the job again. Its age counts from then.
+    replayed_at timestamptz,
+    finished_at timestamptz,
+    -- When the leader published its message, a worker reported it, or the leader saw that the job needs one again. Null after
+    -- a claim. See gaia.queue.
+    message_seen_at timestamptz,
+
+    output text,
+    -- The failed attempts: kind, code, message, attempt, worker, time.
+    errors jsonb not null default '[]',
+    -- The progress that the handler last reported.
+    progress jsonb,
+
+    primary key (subsystem, key),
+    -- Each state has the columns that programs rely on.
+    constraint job_complete check (case state
+        when 'running' then num_nulls(worker, epoch, claimed_at, payload_hash) = 0
+        when 'queued' then payload_hash is not null
+        when 'retrying' then num_nulls(not_before, payload_hash) = 0
+        when 'scheduled' then not_before is not null
+        -- Finished. A job that was cancelled before its payload was normalised has no hash.
+        else finished_at is not null and (payload_hash is not null or state = 'cancelled') end),
+    -- These are sent as AMQP short strings.
+    constraint job_texts check (
+        coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
+            octet_length(traceparent), octet_length(producer)), 0) <= 255)
+) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
+
+-- Jobs that the leading dispatcher publishes when they are due. Rows are small and short-lived.
+create table gaia.scheduled_job (
+    subsystem text not null,
+    key text not null,
+    due_at timestamptz not null,
+    -- 'scheduled': a delayed job, or one from SQL. 'retry': the next attempt. 'recheck': stands in for a delivery that was parked
+    -- because the job was running. 'answer': the job has ended, and the leader publishes its result. 'held': the type is
+    -- paused.
+    reason text not null check (reason in ('scheduled', 'retry', 'recheck', 'answer', 'held')),
+    -- Only for 'recheck': the epoch that runs the job. When that epoch ends, the row is due at once.
+    worker bigint,
+    epoch integer,
+    primary key (subsystem, key),
+    constraint scheduled_job_owner check ((worker is null) = (epoch is null)),
+    constraint scheduled_job_time check (isfinite(due_at))
+) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index scheduled_job_due on gaia.scheduled_job (due_at);
+create index scheduled_job_worker on gaia.scheduled_job (worker) where worker is not null;
+create index scheduled_job_answer on gaia.scheduled_job (due_at) where reason = 'answer';
+create index scheduled_job_held on gaia.scheduled_job (subsystem) where reason = 'held';
+
+-- Further queues that get the result of a job: those of repeats that arrived while it ran.
+create table gaia.waiter (
+    subsystem text not null,
+    key text not null,
+    reply_to text not null,
+    correlation_id text not null,
+    created_at timestamptz not null default now(),
+    primary key (subsystem, key, reply_to, correlation_id)
+);
+
+-- Requests to cancel a job. Each claim reads this table, so a request that comes before its job cancels the job on arrival.
+create table gaia.cancellation (
+    subsystem text not null,
+    key text not null,
+    requested_at timestamptz not null default now(),
+    reason text not null,
+    primary key (subsystem, key)
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index cancellation_recent on gaia.cancellation (requested_at);
+
+-- Discarded jobs with their last error, so that operators find them without a scan of all jobs.
+create table gaia.discarded_job (
+    subsystem text not null,
+    key text not null,
+    type text not null,
+    -- Jobs that failed for the same cause have the same fingerprint: see gaia.fingerprint.
+    fingerprint text not null,
+    kind text not null,
+    code text not null,
+    message text not null,
+    attempt integer not null,
+    worker text not null,
+    at timestamptz not null default now(),
+    primary key (subsystem, key)
+);
+create index discarded_job_cause on gaia.discarded_job (fingerprint, at);
+
+-- Job types that the fleet knows. Workers report them when they start, and they stay known after the workers are gone. So jobs
+-- that wait for a worker can be reported, and a job that no worker can run is refused before it is enqueued.
+
+-- A subsystem is a family of types with its own queues.
+create table gaia.subsystem (
+    name text primary key,
+    since timestamptz not null default now()
+);
+
+-- A type that a worker has, or had, a handler for.
+create table gaia.job_type (
+    name text primary key check (
+        name ~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' and length(name) <= 120
+        and length(split_part(name, '.', 1)) <= 40 and split_part(name, '.', 1) <> 'urgent'),
+    summary text not null,
+    -- The JSON Schema of its payload.
+    schema text not null,
+    attempts_max integer not null,
+    -- The time limit of one attempt.
+    timeout_ms bigint not null,
+    -- False if its effect must not be repeated.
+    repeatable boolean not null,
+    -- When a worker last reported something different from this row.
+    changed_at timestamptz not null default now()
+);
+
+-- Locks: see locks.sql.
+
+create sequence gaia.lock_number as bigint;
+
+-- One row per name that is held. A lock of a fleet worker lasts as long as the worker's lease, so the worker renews one row,
+-- however many locks it holds. Any other holder has its own lease.
+create table gaia.lock (
+    name text primary key,
+    token bigint not null,
+    -- The job or service, for people to read.
+    holder text not null,
+    worker bigint,
+    epoch integer,
+    -- The worker's number for this request. It is unique within the epoch, so a call can be repeated.
+    request bigint,
+    expires_at timestamptz,
+    acquired_at timestamptz not null default clock_timestamp(),
+    constraint lock_owner check (
+        case when expires_at is null then num_nulls(worker, epoch, request) = 0
+            else num_nonnulls(worker, epoch, request) = 0 end)
+) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- Requests that wait, in the order of their numbers.
+create table gaia.lock_waiter (
+    name text not null,
+    number bigint not null,
+    holder text not null,
+    worker bigint,
+    epoch integer,
+    request bigint,
+    -- For a holder that is not a fleet worker: the length of its lease.
+    lease interval,
+    until timestamptz not null,
+    primary key (name, number)
+) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create unique index lock_waiter_request on gaia.lock_waiter (worker, epoch, request) where worker is not null;
+
+-- Limits: see limits.sql.
+
+-- The limits that are set. A name that ends in .* is a pattern: it applies to each matching name separately. An exact name takes
+-- precedence over patterns, and a longer pattern over a shorter one.
+create table gaia.limit_rule (
+    name text primary key,
+    -- Units per second, and how many units can be saved up.
+    rate double precision,
+    burst double precision,
+    -- How many jobs can hold a permit at the same time.
+    concurrency integer,
+    set_at timestamptz not null default now(),
+    constraint limit_rule_some check (num_nonnulls(rate, concurrency) > 0 and (rate is null) = (burst is null)),
+    -- A single rule with a rate of 0 would make every request for any limit fail.
+    constraint limit_rule_range check (
+        coalesce(rate >= 1e-6 and rate <= 1e12 and burst > 0 and burst <= 1e15, true) and coalesce(concurrency > 0, true))
+);
+
+-- Names, or patterns, that nobody can use for a while.
+create table gaia.limit_closed (
+    name text primary key,
+    until timestamptz not null,
+    reason text not null,
+    since timestamptz not null default now()
+);
+
+-- One row per name whose rate was used recently; a missing row means a full bucket. The table is unlogged: after a crash of the
+-- server all buckets are full, which lets through one more burst each, and a request needs no flush of the WAL.
+create unlogged table gaia.limit_bucket (
+    name text primary key,
+    rule text not null,
+    -- At the time `at`: for how many seconds from then on all units are granted. Below 0: how many seconds' worth is saved up.
+    ahead double precision not null,
+    at timestamptz not null,
+    -- Units granted, weighted so that older ones count less. This is ten times the current rate.
+    recent double precision not null default 0
+) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index limit_bucket_rule on gaia.limit_bucket (rule);
+
+-- One row per worker and name whose permits the worker uses or wants.
+create table gaia.limit_permit (
+    name text not null,
+    worker bigint not null,
+    epoch integer not null,
+    -- The number of the worker's report. A report that arrives late changes nothing.
+    turn bigint not null,
+    -- How many permits the worker can use, and how many it wants, as of its last report.
+    held integer not null,
+    wanted integer not null,
+    told_at timestamptz not null,
+    -- Since when the worker has had less than its share.
+    short_since timestamptz,
+    primary key (name, worker)
+) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index limit_permit_worker on gaia.limit_permit (worker);
+
+-- Tables of the leading dispatcher: its term, schedules, pauses, and what it knows about the broker's queues.
+
+-- One row. The term rises with each new leader, and each write of a leader names its term.
+create table gaia.leader (
+    only_row boolean primary key default true check (only_row),
+    term bigint not null,
+    name text not null,
+    since timestamptz not null default now(),
+    -- The leader's advisory lock is released when its session ends. A leader that hangs or is cut off may keep its session, so it
+    -- must also renew its term.
+    renewed_at timestamptz not null default now()
+);
+
+-- Schedules (cron). Each tick creates one job whose key names the schedule and the tick, so it is created once, however many
+-- dispatchers there are.
+create table gaia.cron (
+    name text primary key,
+    expression text not null,
+    -- As in pg_timezone_names.
+    zone text not null,
+    type text not null,
+    payload text not null,
+    reply_to text,
+    correlation_id text,
+    subject text,
+    attempts_max integer not null default 0,
+    deadline interval,
+    backoff text,
+    urgent boolean not null default false,
+    -- Which ticks to make up for if no dispatcher ran: none of them, the last one, or all.
+    catch_up text not null default 'last' check (catch_up in ('skip', 'last', 'all')),
+    -- What a tick does while an earlier job of the schedule has not ended.
+    overlap text not null default 'allow' check (overlap in ('allow', 'skip', 'wait')),
+
+    paused boolean not null default false,
+    -- The latest pause. Ticks that fall into it raise no alarm when they are skipped.
+    last_pause tstzrange,
+    -- Why the leader has paused the schedule. Null if an operator did.
+    fault text,
+    -- The oldest tick that has neither created a job nor been skipped.
+    next_at timestamptz not null,
+    -- The tick of the latest job, or the time at which an operator created it.
+    last_at timestamptz,
+    -- The job that the due tick waits for, as SUBSYSTEM/KEY.
+    waits_for text,
+    -- When the leader last decided about a tick, or the schedule was resumed. It has been overdue only since then.
+    checked_at timestamptz,
+    -- The leader leaves the schedule alone until then, unless the job in waits_for ends.
+    retry_at timestamptz,
+    -- All skipped ticks, also those that gaia.cron_skip no longer has.
+    skipped bigint not null default 0,
+    created_at timestamptz not null default now(),
+    -- An infinite time in one schedule would make the query for due schedules fail.
+    constraint cron_time check (isfinite(next_at))
+);
+create index cron_due on gaia.cron (next_at) where not paused;
+
+-- The jobs of a schedule that may not have ended. Failed jobs stay here, because an operator can run them again; retention removes
+-- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
+create table gaia.cron_job (
+    name text not null,
+    subsystem text not null,
+    key text not null,
+    primary key (name, subsystem, key)
+);
+
+-- The latest ticks of each schedule that created no job. docs/schedules.md explains the reasons.
+create table gaia.cron_skip (
+    name text not null references gaia.cron on delete cascade,
+    tick timestamptz not null,
+    reason text not null check (reason in ('missed', 'overlap', 'key-taken', 'paused', 'changed')),
+    -- The job that was in the way, as SUBSYSTEM/KEY.
+    job text,
+    at timestamptz not null default now(),
+    primary key (name, tick)
+);
+create index cron_skip_age on gaia.cron_skip (at);
+
+-- What the leader did with some ticks: 'created', 'waiting', 'locked', or the reason for which it skipped them.
+create type gaia.cron_outcome as (outcome text, ticks bigint, first_tick timestamptz, last_tick timestamptz, job text);
+
+-- What is paused: a type, a subsystem, or '*' for the whole fleet. Workers read it when they start, when they are notified, and
+-- every few seconds.
+create table gaia.pause (
+    scope text primary key,
+    reason text not null default '',
+    since timestamptz not null default now()
+);
+
+-- How far each job queue was compared with the ledger. See `QueueComparison`.
+create table gaia.queue (
+    subsystem text not null,
+    urgent boolean not null,
+    -- Markers must have it, so that a producer cannot forge one.
+    secret text not null default gen_random_uuid(),
+    -- When the last marker was published.
+    marked_at timestamptz,
+    -- All messages from before `passed_until` had left the queue at `passed_at`. Workers may still hold some.
+    passed_until timestamptz,
+    passed_at timestamptz,
+    -- The workers have reported those. A job whose message was last seen before this time has lost it.
+    checked_until timestamptz,
+    -- When such jobs were last found, and how many in a row.
+    lost_at timestamptz,
+    lost_jobs bigint not null default 0,
+    primary key (subsystem, urgent)
+);
+
+-- What operators did. The row is written before the action, so no action can happen without one.
+create table gaia.operator_action (
+    id bigint generated always as identity primary key,
+    at timestamptz not null default now(),
+    -- The name of the token.
+    actor text not null,
+    verb text not null,
+    target text not null,
+    -- Null if the process or its connection failed in between. The action may have happened or not.
+    outcome text
+);
+
+create index operator_action_target on gaia.operator_action (target, id);
+create index operator_action_age on gaia.operator_action (at);
+
+-- The replay of discarded jobs with one cause, in growing waves. The leading dispatcher advances it.
+create table gaia.group_replay (
+    id bigint generated always as identity primary key,
+    fingerprint text not null,
+    actor text not null,
+    -- Only jobs that were discarded before this time: the operator has not seen later ones.
+    cutoff timestamptz not null,
+    -- Null for all.
+    jobs_max bigint check (jobs_max > 0),
+    state text not null default 'running' check (state in ('running', 'done', 'failed', 'stopped')),
+    waves integer not null default 0,
+    replayed bigint not null default 0,
+    -- The jobs of the last wave, and the one that failed again, as SUBSYSTEM/KEY.
+    wave text[] not null default '{}',
+    failed_job text,
+    started_at timestamptz not null default now(),
+    unique (fingerprint, cutoff)
+);
+
+create unique index group_replay_running on gaia.group_replay (fingerprint) where state = 'running';
+
+-- Events that must not be lost. A transaction writes them with the change that they report. The leading dispatcher publishes them
+-- to gaia.events, and deletes them when the broker has confirmed them. So each is published at least once.
+create table gaia.outbox (
+    id bigint generated always as identity primary key,
+    at timestamptz not null default now(),
+    -- The routing key.
+    topic text not null check (octet_length(topic) <= 255),
+    -- The type of the CloudEvent, without "gaia.".
+    type text not null check (octet_length(type) <= 250),
+    subject text not null,
+    data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768)
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- Workflows: see workflows.sql.
+
+-- One row for each job that a job waits for. Rows stay until the waiting job is deleted. There are no foreign keys: the upstream
+-- job may not exist yet, and a key would add triggers to gaia.job.
+create table gaia.dependency (
+    subsystem text not null,
+    key text not null,
+    upstream_subsystem text not null,
+    upstream_key text not null,
+    -- Whether any end of the upstream job is enough.
+    always boolean not null,
+    -- What the leader saw last. 'blocked': the upstream job needs an operator. 'closed': the job itself was cancelled.
+    state text not null default 'waiting' check (state in ('waiting', 'blocked', 'met', 'closed')),
+    since timestamptz not null default now(),
+    -- Whether the leader has checked that this row is not part of a cycle.
+    acyclic boolean not null default false,
+    primary key (subsystem, key, upstream_subsystem, upstream_key)
+) with (autovacuum_vacuum_scale_factor = 0.02);
+-- An expression, so that only one index fits each query. While the table is empty, the planner finds them all equally good.
+create index dependency_upstream on gaia.dependency ((upstream_subsystem || '/' || upstream_key));
+create index dependency_open on gaia.dependency (subsystem, key, upstream_subsystem, upstream_key)
+    where state in ('waiting', 'blocked');
+create index dependency_blocked on gaia.dependency (subsystem, key) where state = 'blocked';
+
+-- Jobs whose message a worker or a dispatcher has moved to gaia.dead. They are not in gaia.job, so without this note the jobs that wait
+-- for them could not tell them from jobs that are still in a queue. A row in gaia.job with the same key counts instead of the note.
+create table gaia.dead_letter (
+    subsystem text not null,
+    key text not null,
+    at timestamptz not null default now(),
+    -- When an operator deleted the message. That ends the dependencies that exist then. Later ones wait for a new job with the key.
+    dropped_at timestamptz,
+    primary key (subsystem, key)
+);

@@ -1,0 +1,106 @@
+-- Failovers and restores. A database that goes back in time forgets tokens that are in use outside it. So whenever the ledger finds
+-- itself in another server process, tokens continue at the clock's microseconds since 1970. Tokens rise more slowly than that
+-- clock, so the new ones are higher than all that were forgotten, also if one backup is restored twice.
+
+-- Where the ledger is now. A failover or a recovery changes the timeline. Restoring a dump changes one of the OIDs.
+create or replace view gaia.server as
+select pg_postmaster_start_time() as started_at, left(pg_walfile_name(pg_current_wal_lsn()), 8) as wal_timeline,
+    (select oid from pg_database where datname = current_database()) as database_oid, 'gaia.timeline'::regclass::oid as table_oid;
+
+-- The lowest token that can be issued now. It is right from the first statement after a change, before the leader has noticed it.
+-- It writes nothing, so it cannot be rolled back, and nobody waits for the caller's transaction.
+create or replace function gaia.token_floor() returns bigint
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    known gaia.timeline;
+    clock bigint;
+begin
+    select * into known from gaia.timeline order by id desc limit 1;
+    if not found then
+        return 0;
+    end if;
+    if (known.started_at, known.wal_timeline, known.database_oid, known.table_oid)
+        = (select s.started_at, s.wal_timeline, s.database_oid, s.table_oid from gaia.server s) then
+        return known.token_floor;
+    end if;
+    clock := extract(epoch from clock_timestamp()) * 1e6;
+    -- If this server's clock is behind, leave room for the tokens that were issued since the last change.
+    return case when clock > known.token_floor then clock else known.token_floor + 1e10 end;
+end $$;
+
+-- Like nextval, but the number is never below gaia.token_floor().
+create or replace function gaia.next_number(counter regclass) returns bigint
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    lowest bigint := gaia.token_floor();
+    number bigint := nextval(counter);
+begin
+    if number < lowest then
+        begin
+            -- One at a time, so that nobody sets the sequence back. The bytes of the lock class spell "GAIT".
+            perform pg_advisory_xact_lock(1195460948, 0);
+            lowest := gaia.token_floor();
+            number := nextval(counter);
+            -- Otherwise another session has jumped, and others may be drawing numbers without the lock.
+            if number < lowest then
+                number := setval(counter, lowest);
+            end if;
+            -- Frees the lock now, although the caller's transaction goes on. A rollback does not undo setval.
+            raise sqlstate 'GA000';
+        exception when sqlstate 'GA000' then
+            null;
+        end;
+    end if;
+    return number;
+end $$;
+-- A process keeps its id across a restore, so ids must not repeat, like tokens.
+alter table gaia.worker alter id set default gaia.next_number('gaia.worker_id');
+
+-- Whether a token can be from before a failover or a restore. Then its claim or its lock may have ended in a commit that was lost.
+-- Until the leader has noticed the change, that is true of every token.
+create or replace function gaia.may_have_ended(token bigint) returns boolean
+language sql stable security definer set search_path = pg_catalog, pg_temp as $$
+    select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor)
+        or exists (
+            select from (select * from gaia.timeline order by id desc limit 1) known, gaia.server s
+            where (known.wal_timeline, known.database_oid, known.table_oid) <> (s.wal_timeline, s.database_oid, s.table_oid))
+$$;
+
+-- Records a change of gaia.server, and returns the new row. The leader calls it before each renewal of its term. So the last
+-- renewal is the last time at which the ledger was certainly complete.
+create or replace function gaia.check_timeline() returns setof gaia.timeline
+language plpgsql as $$
+declare
+    known gaia.timeline;
+    here gaia.server;
+    is_intact constant boolean := exists (select from gaia.intact);
+    system bigint;
+    why text;
+begin
+    select * into known from gaia.timeline order by id desc limit 1;
+    select * into here from gaia.server;
+    if not is_intact then
+        insert into gaia.intact default values on conflict do nothing;
+    end if;
+    if (known.started_at, known.wal_timeline, known.database_oid, known.table_oid)
+        = (here.started_at, here.wal_timeline, here.database_oid, here.table_oid) then
+        return;
+    end if;
+    system := (pg_control_system()).system_identifier;
+    why := case
+        when known.id is null then 'first'
+        when (known.system_id, known.database_oid, known.table_oid) <> (system, here.database_oid, here.table_oid) then 'restore'
+        when known.wal_timeline <> here.wal_timeline then 'failover'
+        when is_intact then 'restart'
+        else 'crash' end;
+    return query
+    insert into gaia.timeline (id, started_at, wal_timeline, database_oid, table_oid, system_id, cause, token_floor, lost_since)
+    values (
+        coalesce(known.id, 0) + 1, here.started_at, here.wal_timeline, here.database_oid, here.table_oid, system, why,
+        gaia.token_floor(),
+        case when why not in ('first', 'restart') then greatest(known.noticed_at, (select renewed_at from gaia.leader)) end)
+    on conflict do nothing
+    returning *;
+end $$;
+
+revoke execute on function gaia.token_floor, gaia.next_number, gaia.may_have_ended, gaia.check_timeline from public;

@@ -1,0 +1,378 @@
+-- The rules of the schema usability: consent, alerts, periodic work and retention.
+
+create or replace view usability.lesson_minute as
+select minute, lesson, sum(events) as events, sum(correct) as correct, sum(errors) as errors, sum(hints) as hints,
+    sum(help_requests) as help_requests
+from usability.event_count
+group by minute, lesson;
+
+create or replace view usability.heat as
+select class, lesson, item, count(*) as learners, count(*) filter (where has_struggled) as struggled, min(at) as first_at
+from usability.progress
+group by class, lesson, item;
+
+create or replace function usability.is_fleet_slow() returns boolean language sql stable
+return coalesce((select review_due_at < now() - interval '15 seconds' from usability.upkeep), false);
+
+-- The state of each learner, as teachers see it.
+create or replace view usability.learner_state as
+select class, learner, name, lesson, item,
+    case when state in ('working', 'slowing') and (select usability.is_fleet_slow()) then 'system_slow' else state end as state,
+    since, score, reason, active_at, helped_at, state <> 'away' as is_present
+from usability.member;
+
+create or replace view usability.struggling as
+select m.class, c.teacher, m.learner, m.name, m.lesson, m.item, m.since, m.score, m.reason, m.helped_at, a.id as alert,
+    a.state as alert_state
+from usability.member m
+join usability.class c on c.id = m.class
+left join usability.alert a on a.class = m.class and a.learner = m.learner and a.closed_at is null
+where m.state = 'struggling';
+
+-- Whoever stores data about learners takes this lock first, in shared mode. So no data is stored after a refusal has committed.
+create or replace function usability.lock_consent(is_shared boolean) returns void language plpgsql as $$
+begin
+    if is_shared then
+        perform pg_advisory_xact_lock_shared(x'47414955'::int, 1);
+    else
+        perform pg_advisory_xact_lock(x'47414955'::int, 1);
+    end if;
+end
+$$;
+
+create or replace function usability.hash(learner text) returns bytea language sql stable return sha256(convert_to(learner, 'UTF8'));
+
+-- Alerts change rarely, so one lock for all is enough. It keeps a teacher's count exact, and the events in order.
+create or replace function usability.lock_alerts() returns void language sql as $$ select pg_advisory_xact_lock(x'47414955'::int, 2) $$;
+
+-- Each change of state is an event. It does not name the learner, because nothing can be deleted from the broker's stream.
+create or replace function usability.publish_alert() returns trigger language plpgsql as $$
+begin
+    insert into gaia.outbox (topic, type, subject, data)
+    values (
+        format('class.%s.alert.%s', new.class, new.state), 'alert.' || new.state, new.class,
+        jsonb_build_object('alert', new.id, 'class', new.class, 'state', new.state));
+    return null;
+end
+$$;
+
+create or replace trigger publish after update of state on usability.alert
+for each row when (old.state <> new.state) execute function usability.publish_alert();
+
+-- Opens queued alerts in these classes and in the other classes of their teachers, as far as there is room. Learners who had no help
+-- in the last hour come first, then the highest score.
+create or replace function usability.open_alerts(classes text[]) returns void language plpgsql as $$
+declare
+    owner record;
+begin
+    perform usability.lock_alerts();
+    for owner in
+        select distinct c.teacher, coalesce(t.classes, array[c.id]) as classes, t.alerts_max
+        from usability.class c
+        cross join lateral (
+            select array_agg(id order by id) as classes, min(alerts_max) as alerts_max
+            from usability.class where teacher = c.teacher) t
+        where c.id = any (open_alerts.classes)
+    loop
+        update usability.alert set state = 'open', opened_at = now()
+        where id = any (array(
+            select a.id
+            from usability.alert a
+            join usability.member m using (class, learner)
+            where a.class = any (owner.classes) and a.closed_at is null and a.state = 'queued'
+            order by (m.helped_at > now() - interval '1 hour') is true, m.score desc, a.id
+            limit case when owner.teacher is not null then greatest(0, owner.alerts_max - (
+                select count(*) from usability.alert
+                where class = any (owner.classes) and closed_at is null and state in ('open', 'escalated'))) end));
+        if owner.teacher is null then
+            update usability.alert set state = 'escalated', escalated_at = now()
+            where class = any (owner.classes) and closed_at is null and state = 'open';
+        end if;
+    end loop;
+end
+$$;
+
+-- Adds the details of the events to the detector's reasons: [{signal, text, strength, events: [{at (milliseconds since 1970), kind}]}].
+create or replace function usability.with_events(class text, learner text, reasons jsonb) returns jsonb
+language plpgsql stable set timezone = 'UTC' as $$
+#variable_conflict use_column
+begin
+    return (
+        select jsonb_agg(jsonb_set(r.reason, '{events}', (
+            select coalesce(jsonb_agg(jsonb_strip_nulls(to_jsonb(e)) order by e.at), '[]')
+            from (select at, kind, count(*) from jsonb_to_recordset(r.reason -> 'events') as (at int8, kind text) group by 1, 2) w
+            cross join lateral (
+                select id, at, kind, item, answer, target, duration_ms
+                from usability.event
+                where learner = $2 and class = $1 and kind = w.kind
+                  and at = timestamptz 'epoch' + w.at * interval '1 millisecond'
+                limit w.count) e)) order by r.place)
+        from jsonb_array_elements($3) with ordinality as r (reason, place));
+end
+$$;
+
+-- Creates the alert of an episode. The caller has locked and updated the member.
+create or replace function usability.raise_alert(class text, learner text, reasons jsonb) returns void language sql as $$
+    select usability.lock_alerts();
+
+    update usability.alert set state = 'ended', closed_at = now(), outcome = 'struggled_again'
+    where class = $1 and learner = $2 and closed_at is null;
+
+    insert into usability.alert (class, learner, lesson, item, score, reasons)
+    select class, learner, lesson, item, score, usability.with_events($1, $2, $3)
+    from usability.member
+    where class = $1 and learner = $2
+$$;
+
+-- The same for stronger evidence in an episode that has its alert.
+create or replace function usability.update_alert(class text, learner text, reasons jsonb) returns void language sql as $$
+    select usability.lock_alerts();
+
+    update usability.alert a set score = m.score, reasons = usability.with_events($1, $2, $3)
+    from usability.member m
+    where m.class = $1 and m.learner = $2 and a.class = $1 and a.learner = $2 and a.closed_at is null and a.score < m.score
+$$;
+
+-- Ends the alert of an episode that is over. One that a teacher has acknowledged stays, so that the teacher can note what was done.
+create or replace function usability.end_alert(class text, learner text, outcome text) returns void language sql as $$
+    select usability.lock_alerts();
+
+    update usability.alert set state = 'ended', closed_at = now(), outcome = $3
+    where class = $1 and learner = $2 and closed_at is null and state <> 'acknowledged'
+$$;
+
+-- A teacher's answer: 'acknowledged', 'helped' or 'false_alarm'. Returns false if the alert does not exist or is past that state.
+create or replace function usability.answer_alert(alert_id bigint, answer text, actor text, note text default null) returns boolean
+language plpgsql as $$
+declare
+    was usability.alert;
+begin
+    if answer is null or answer not in ('acknowledged', 'helped', 'false_alarm') then
+        raise exception 'the answer must be acknowledged, helped or false_alarm' using errcode = 'invalid_parameter_value';
+    end if;
+    perform from usability.member m join usability.alert a using (class, learner) where a.id = alert_id for no key update of m;
+    perform usability.lock_alerts();
+    select * into was from usability.alert where id = alert_id;
+    if not found or was.state in (answer, 'helped', 'false_alarm') or (was.state, answer) = ('ended', 'acknowledged') then
+        return false;
+    end if;
+    if answer = 'acknowledged' then
+        update usability.alert set state = answer, acknowledged_at = now(), teacher = actor where id = alert_id;
+    else
+        update usability.alert
+        set state = answer, closed_at = coalesce(closed_at, now()), teacher = actor, intervention = nullif(note, '')
+        where id = alert_id;
+        update usability.member
+        set helped_at = case when answer = 'helped' then greatest(helped_at, coalesce(was.closed_at, now())) else helped_at end,
+            threshold_raise = least(0.2, threshold_raise + case when answer = 'false_alarm' then 0.05 else 0 end)
+        where class = was.class and learner = was.learner;
+        -- Closing an alert ends its episode. A late note on an old alert must not end a newer one.
+        update usability.member
+        set has_alert = false, ended_at = now(), cleared_at = greatest(now(), active_at), score = 0, reason = null,
+            state = 'working', since = now()
+        where class = was.class and learner = was.learner and was.closed_at is null and state in ('struggling', 'slowing');
+    end if;
+    perform usability.open_alerts(array[was.class]);
+    return true;
+end
+$$;
+
+-- Escalates alerts that nobody has acknowledged in time, ends forgotten ones, and finds out whether help has worked.
+create or replace function usability.follow_up() returns void language sql as $$
+    select usability.lock_alerts();
+
+    update usability.alert a set state = 'escalated', escalated_at = now()
+    where a.closed_at is null and a.state = 'open'
+      and a.opened_at + (select escalate_after from usability.class where id = a.class) <= now();
+
+    update usability.alert a set state = 'ended', closed_at = now(), outcome = 'unknown'
+    where a.closed_at is null and a.acknowledged_at < now() - interval '30 minutes'
+      and not (select has_alert from usability.member where class = a.class and learner = a.learner);
+
+    update usability.alert a set outcome = case
+        when exists (
+            select from usability.alert n
+            where n.learner = a.learner and n.class = a.class and n.id > a.id and n.created_at <= a.closed_at + interval '5 minutes')
+            then 'struggled_again'
+        when exists (
+            select from usability.event e
+            where e.learner = a.learner and e.class = a.class and e.kind = 'correct'
+              and e.at between a.created_at and a.closed_at + interval '5 minutes')
+            then 'recovered'
+        else 'unknown' end
+    where a.state = 'helped' and a.outcome is null and a.closed_at <= now() - interval '5 minutes';
+
+    select usability.open_alerts(array(select distinct class from usability.alert where closed_at is null and state = 'queued'))
+$$;
+
+-- Stores a snapshot of each class in which somebody is present, and notes whether the class works.
+create or replace function usability.take_snapshots() returns void language sql as $$
+    with present as (
+        select class, jsonb_object_agg(learner, jsonb_build_object('state', state, 'since', since, 'item', item)) as learners,
+            array_agg(distinct lesson) as lessons,
+            2 * count(*) filter (where active_at > now() - interval '1 minute' or state = 'finished') >= count(*) as is_working
+        from usability.learner_state
+        -- Without workers, nobody is ever marked as away.
+        where is_present and active_at > now() - interval '1 hour'
+        group by class
+    ), working as (
+        update usability.class c set working_since = case when p.is_working then now() end
+        from present p
+        where c.id = p.class and p.is_working = (c.working_since is null)
+    )
+    insert into usability.snapshot (class, at, learners, heat)
+    select p.class, now(), p.learners, (
+        select coalesce(jsonb_agg(h), '[]')
+        from (
+            select lesson, item, learners, struggled from usability.heat
+            where class = p.class and lesson = any (p.lessons)
+            order by struggled desc, first_at limit 100) h)
+    from present p
+$$;
+
+-- The leading dispatcher calls this. Returns the milliseconds until the next call. A fleet without classes gets no jobs from it.
+create or replace function usability.tick() returns integer language plpgsql as $$
+declare
+    period constant interval := '10 seconds';
+    upkeep usability.upkeep;
+begin
+    if not exists (select from usability.class) then
+        return 10000;
+    end if;
+    perform usability.lock_consent(true);
+    select * into upkeep from usability.upkeep for update;
+    if now() between upkeep.ticked_at and upkeep.ticked_at + period then
+        return ceil(1000 * extract(epoch from upkeep.ticked_at + period - now()));
+    end if;
+    update usability.upkeep set ticked_at = now();
+    perform usability.take_snapshots();
+    if (exists (select from usability.member where state <> 'away') or upkeep.pruned_at < now() - interval '1 hour')
+        and not exists (select from gaia.job where subsystem = 'usability' and key = upkeep.review_key and finished_at is null)
+    then
+        update usability.upkeep set review_key = 'review-' || gen_random_uuid(), review_due_at = coalesce(review_due_at, now())
+        returning * into upkeep;
+        perform gaia.enqueue_known(
+            'usability.review.v1', jsonb_build_object('at', now()), upkeep.review_key, backoff => 'fixed 10s');
+    end if;
+    -- An application can keep usability.lock_alerts in an open transaction. Then this is left to the next tick.
+    if pg_try_advisory_xact_lock(x'47414955'::int, 2) then
+        perform usability.follow_up();
+    end if;
+    return greatest(0, ceil(1000 * extract(epoch from now() + period - clock_timestamp())));
+end
+$$;
+
+-- Workers cannot create or drop tables, so these two functions run as the owner of the schema.
+
+-- Creates the partitions for these times. Attaching a table blocks neither readers nor writers.
+create or replace function usability.add_partitions(times timestamptz[]) returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp set timezone = 'UTC' as $$
+declare
+    day timestamptz;
+    name text;
+begin
+    lock table only usability.event in share update exclusive mode;
+    for day in select distinct date_trunc('day', at) from unnest(times) at loop
+        name := 'event_' || to_char(day, 'YYYYMMDD');
+        continue when exists (select from pg_tables where schemaname = 'usability' and tablename = name);
+        execute format('create table usability.%I (like usability.event including all)', name);
+        execute format(
+            'alter table usability.event attach partition usability.%I for values from (%L) to (%L)',
+            name, day, day + interval '1 day');
+    end loop;
+end
+$$;
+
+-- Drops the days that ended before this time. Writers queue up behind the lock for that, so it waits only briefly. Returns false if a
+-- long query or a backup is in the way.
+create or replace function usability.drop_events(before timestamptz) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp set timezone = 'UTC' set lock_timeout = '200ms' as $$
+declare
+    name text;
+begin
+    if (select relkind from pg_class where oid = 'usability.event'::regclass) <> 'p' then
+        execute format('select %s.drop_chunks(''usability.event'', older_than => $1)', usability.timescale()) using before;
+    end if;
+    for name in
+        select tablename from pg_tables
+        where schemaname = 'usability' and tablename ~ '^event_[0-9]{8}$' and tablename < 'event_' || to_char(before, 'YYYYMMDD')
+    loop
+        execute format('drop table if exists usability.%I', name);
+    end loop;
+    return true;
+exception when lock_not_available then
+    return false;
+end
+$$;
+
+revoke execute on function usability.add_partitions, usability.drop_events from public;
+
+-- Deletes some old rows of the other tables. Returns false if there may be more.
+create or replace function usability.prune(before timestamptz, snapshots_before timestamptz) returns boolean language plpgsql as $$
+declare
+    rows_max constant integer := 10000;
+    old record;
+    deleted integer;
+begin
+    -- Members come last: usability.forget finds the other rows through them.
+    for old in values
+        ('snapshot', 'at', greatest(before, snapshots_before)), ('progress', 'at', before), ('rating', 'at', before),
+        ('alert', 'closed_at', before), ('cohort', 'at', before), ('event_count', 'minute', before - interval '1 year'),
+        ('member', 'greatest(active_at, since)', before - interval '8 days')
+    loop
+        execute format(
+            'delete from usability.%1$I where ctid = any (array(
+                select ctid from usability.%1$I where %2$s < $1 limit $2 for update skip locked))', old.column1, old.column2)
+        using old.column3, rows_max;
+        get diagnostics deleted = row_count;
+        if deleted = rows_max then
+            return false;
+        end if;
+    end loop;
+    return true;
+end
+$$;
+
+-- Allows or refuses to store data about a learner. Commit a refusal at once: until then, no events of any learner are stored.
+create or replace function usability.set_consent(learner text, is_granted boolean) returns void language sql as $$
+    select usability.lock_consent(false);
+
+    insert into usability.consent (learner_hash, is_granted) values (usability.hash($1), $2)
+    on conflict (learner_hash) do update set is_granted = $2, at = now();
+
+    update usability.member set state = 'away', since = now(), has_alert = false where learner = $1 and not $2;
+
+    select usability.lock_alerts();
+
+    update usability.alert set state = 'ended', closed_at = now(), outcome = 'left' where learner = $1 and closed_at is null and not $2
+$$;
+
+-- Deletes everything about a learner who has refused consent, and the finished jobs that brought it. Other jobs can have events of
+-- other learners that are not stored yet, so it only returns their keys.
+create or replace function usability.forget(learner_id text, out events bigint, out jobs_left text[]) language plpgsql as $$
+declare
+    classes constant text[] := array(select class from usability.member where learner = learner_id);
+begin
+    if not exists (select from usability.consent where learner_hash = usability.hash(learner_id) and not is_granted) then
+        raise exception 'the learner has not refused consent' using hint = 'first commit usability.set_consent(LEARNER, false)';
+    end if;
+    with named as materialized (
+        select key from gaia.job
+        where subsystem = 'usability'
+          and payload ~ format('"learner": ?"?%s[",}]', regexp_replace(learner_id, '\W', '\\\&', 'g'))
+    ), deleted as (
+        delete from gaia.job j
+        where j.subsystem = 'usability' and j.key = any (array(select key from named)) and j.finished_at is not null
+          and not exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key)
+          and not exists (select from gaia.scheduled_job s where s.subsystem = j.subsystem and s.key = j.key)
+        returning key
+    )
+    select array(select key from named except select key from deleted order by 1) into jobs_left;
+    delete from usability.event where learner = learner_id;
+    get diagnostics events = row_count;
+    delete from usability.rating where learner = learner_id;
+    delete from usability.progress where class = any (classes) and learner = learner_id;
+    update usability.snapshot set learners = learners - learner_id where class = any (classes) and learners ? learner_id;
+    delete from usability.member where learner = learner_id;
+end
+$$;

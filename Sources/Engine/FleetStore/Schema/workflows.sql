@@ -1,0 +1,323 @@
+-- Workflows: jobs that wait for other jobs. See docs/workflows.md.
+--
+-- A waiting job is a 'scheduled' job whose not_before is gaia.never(), so no worker can claim it. The leader compares its
+-- dependencies with the ledger, and releases it when all are met: then it is an ordinary scheduled job. Claims and completions
+-- know nothing of this.
+--
+-- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
+
+-- The not_before of a job that waits for other jobs. It is finite because a parked repeat copies it to gaia.scheduled_job.
+create or replace function gaia.never() returns timestamptz
+language sql immutable as $$ select timestamptz '9000-01-01 00:00Z' $$;
+
+-- The dependencies that keep a job waiting now. The condition does not match dependency_open, or the planner could read all of it.
+create or replace view gaia.open_dependency as
+select d.* from gaia.dependency d
+where d.state not in ('met', 'closed')
+  and (select j.not_before = gaia.never() from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
+
+-- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
+-- counts.
+create or replace function gaia.upstreams(after jsonb) returns table (subsystem text, key text, always boolean)
+language sql immutable as $$
+    select split_part(job, '/', 1), substr(job, strpos(job, '/') + 1), bool_and(always)
+    from (
+        select coalesce(e ->> 'job', e #>> '{}') as job, coalesce(e -> 'always' = 'true', false) as always
+        from jsonb_array_elements(after) e
+    ) entry
+    group by job
+$$;
+
+-- Whether one of the first jobs is the last job, or waits for it, directly or through others. It searches from both ends, in
+-- turns and ever further. So it costs only as much as the smaller side, and a chain is cheap to build from either end.
+create or replace function gaia.waits_for(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+declare
+    budget bigint := 16;
+    visited bigint;
+    is_found boolean;
+begin
+    loop
+        with recursive downstream (subsystem, key) as (
+            select the_subsystem, the_key
+            union
+            select d.* from downstream n, lateral (
+                select subsystem, key from gaia.open_dependency
+                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key offset 0) d
+        ), part as materialized (select * from downstream limit budget)
+        select count(*), exists (select * from part intersect select * from unnest(subsystems, keys))
+        into visited, is_found from part;
+        exit when is_found or visited < budget;
+
+        with recursive upstream (subsystem, key) as (
+            select * from unnest(subsystems, keys)
+            union
+            select d.* from upstream n, lateral (
+                select upstream_subsystem, upstream_key from gaia.open_dependency
+                where subsystem = n.subsystem and key = n.key offset 0) d
+        )
+        select count(*), bool_or(subsystem = the_subsystem and key = the_key)
+        into visited, is_found from (select * from upstream limit budget) part;
+        exit when is_found or visited < budget;
+        budget := budget * 4;
+    end loop;
+    return is_found;
+end $$;
+
+-- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would close a cycle. It cannot
+-- see the rows of other open transactions, so the leader checks again.
+-- It refuses an unknown subsystem. Otherwise the job would wait for a week.
+create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
+language plpgsql as $$
+declare
+    subsystems text[];
+    keys text[];
+    flags boolean[];
+    unknown text;
+begin
+    select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always) into subsystems, keys, flags from gaia.upstreams(after) u;
+    select s into unknown from (select distinct unnest(subsystems)) u (s) where not exists (select from gaia.subsystem where name = s);
+    if found then
+        raise exception '''after'' names a job of the subsystem ''%'', which does not exist', unknown
+            using errcode = 'invalid_parameter_value', hint = 'write SUBSYSTEM/KEY, also if the key contains a slash';
+    end if;
+    if gaia.waits_for(subsystems, keys, the_subsystem, the_key) then
+        return false;
+    end if;
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always)
+    select the_subsystem, the_key, u.* from unnest(subsystems, keys, flags) as u (subsystem, key, always)
+    order by u.subsystem, u.key
+    on conflict do nothing;
+    return true;
+end $$;
+
+-- Whether a job has all of these dependencies. A handler may have added others.
+create or replace function gaia.has_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
+language sql stable as $$
+    select not exists (
+        select from gaia.upstreams(after) u
+        where not exists (
+            select from gaia.dependency d
+            where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
+              and d.upstream_key = u.key and d.always = u.always
+            offset 0))
+$$;
+
+-- Turns a job that this transaction has just scheduled into a waiting job. Until its release, due_at keeps the end of its delay.
+-- Returns false, and deletes the job, if it would close a cycle.
+create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
+language plpgsql as $$
+begin
+    delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
+    -- Left by an earlier job with this key, if somebody deleted it by hand. Met dependencies would never release this one.
+    delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
+    if not gaia.add_dependencies(the_subsystem, the_key, after) then
+        delete from gaia.job where subsystem = the_subsystem and key = the_key;
+        return false;
+    end if;
+    update gaia.job set not_before = gaia.never(), due_at = not_before where subsystem = the_subsystem and key = the_key;
+    return true;
+end $$;
+
+-- Does what gaia.enqueue does, for a job that waits for other jobs.
+--   select gaia.enqueue_after('["api/a", {"job": "api/b", "always": true}]', 'api.request.v1', '{"url": "http://…"}', 'report');
+-- A malformed list or a cycle is an error: invalid_parameter_value (22023). So is an existing job that does not wait for these
+-- jobs: unique_violation (23505). It runs with the rights of the schema's owner, so that a service need not update jobs.
+create or replace function gaia.enqueue_after(
+    after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
+    correlation_id text default null, subject text default null, max_attempts integer default 0,
+    deadline interval default null, backoff text default null, urgent boolean default false
+) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp
+-- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
+set enable_seqscan = off set jit = off as $$
+declare
+    the_subsystem constant text := split_part(type, '.', 1);
+    answer text;
+    flawed jsonb;
+begin
+    if jsonb_typeof(after) is distinct from 'array' then
+        raise exception '''after'' must be a JSON list, such as ["api/a"]' using errcode = 'invalid_parameter_value';
+    end if;
+    if jsonb_array_length(after) > 100000 then
+        raise exception '''after'' can name at most 100000 jobs' using errcode = 'invalid_parameter_value',
+            hint = 'let several jobs wait for a part each, and wait for those';
+    end if;
+    select e into flawed
+    from jsonb_array_elements(after) e, lateral (select coalesce(e ->> 'job', e #>> '{}') as job) n
+    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^urgent/' and strpos(n.job, '/') <= 41
+        and octet_length(n.job) - strpos(n.job, '/') <= 200
+        and case jsonb_typeof(e) when 'object'
+            then e - 'job' - 'always' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean' else true end
+    ) is not true
+    limit 1;
+    if found then
+        raise exception '% in ''after'' does not name a job', left(flawed::text, 300) using errcode = 'invalid_parameter_value',
+            hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY", "always": true}';
+    end if;
+    answer := gaia.enqueue(type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent);
+    if after = '[]' then
+        return answer;
+    elsif answer = 'scheduled' then
+        if not gaia.make_wait(the_subsystem, key, after) then
+            raise exception '%/% would wait for itself', the_subsystem, key using errcode = 'invalid_parameter_value',
+                hint = 'remove the cycle from ''after''';
+        end if;
+    elsif not gaia.has_dependencies(the_subsystem, key, after) then
+        raise exception 'the key ''%'' belongs to a job of the subsystem % that does not wait for these jobs', key, the_subsystem
+            using errcode = 'unique_violation', hint = 'use another key for this job';
+    end if;
+    return answer;
+end $$;
+
+-- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Returns
+-- - 'enqueued';
+-- - 'fenced': the attempt no longer owns its job;
+-- - 'absent': there is no job `next`;
+-- - 'not-waiting': `next` does not wait for the attempt's job, so nothing keeps it from running before these jobs.
+create or replace function gaia.fan_out(
+    the_subsystem text, the_key text, the_token bigint, the_traceparent text, jobs jsonb, after jsonb,
+    next_subsystem text, next_key text, is_always boolean
+) returns text
+language plpgsql as $$
+declare
+    children constant jsonb := (
+        select jsonb_agg(jsonb_build_object('job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always))
+        from jsonb_array_elements(jobs) j);
+    child jsonb;
+begin
+    if next_key is not null then
+        -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
+        perform from gaia.job where subsystem = next_subsystem and key = next_key for share;
+        if not found then
+            return 'absent';
+        end if;
+    end if;
+    perform from gaia.job j
+    where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
+      and gaia.lock_lives(j.worker, j.epoch, null);
+    if not found then
+        return 'fenced';
+    end if;
+    if next_key is not null and (
+        (next_subsystem, next_key) = (the_subsystem, the_key)
+        or not gaia.waits_for(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
+        -- An earlier attempt may have done all this.
+        return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
+    end if;
+    for child in select j from jsonb_array_elements(jobs) j order by split_part(j ->> 'type', '.', 1), j ->> 'key' loop
+        if gaia.enqueue_after(
+            after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
+            child ->> 'subject', coalesce((child ->> 'max_attempts')::integer, 0),
+            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent') = 'scheduled' then
+            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent
+            where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';
+        end if;
+    end loop;
+    if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children) then
+        raise exception '%/% would wait for itself', next_subsystem, next_key using errcode = 'invalid_parameter_value',
+            hint = 'jobs that run before it must not wait for it';
+    end if;
+    return 'enqueued';
+end $$;
+
+-- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
+create or replace function gaia.cancel_at_once(the_subsystem text, the_key text, the_reason text) returns boolean
+language plpgsql set lock_timeout = '1ms' as $$
+begin
+    perform gaia.cancel(the_subsystem, the_key, the_reason);
+    return true;
+exception when lock_not_available then
+    return false;
+end $$;
+
+-- Applies the leader's verdicts on dependencies of one job (see `SQL.dependencyReview`), and then releases, blocks or cancels the
+-- job. Returns false if the job's row is locked: then it is left to the next review.
+create or replace function gaia.settle_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[], verdicts text[])
+returns boolean
+language plpgsql as $$
+declare
+    job record;
+    cause record;
+    edge record;
+    is_waiting boolean;
+    was_blocked boolean;
+    release_at timestamptz;
+begin
+    select j.type, j.subject, j.not_before, j.due_at into job
+    from gaia.job j where j.subsystem = the_subsystem and j.key = the_key for no key update skip locked;
+    if not found and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
+        return false;
+    end if;
+    is_waiting := job.not_before is not distinct from gaia.never();
+
+    select u.subsystem || '/' || u.key as upstream, u.verdict into cause
+    from unnest(subsystems, keys, verdicts) as u (subsystem, key, verdict)
+    where u.verdict in ('cancelled', 'dropped', 'absent', 'blocked')
+    order by u.verdict = 'blocked'
+    limit 1;
+    if is_waiting and cause.verdict <> 'blocked' then
+        return gaia.cancel_at_once(the_subsystem, the_key, format('it waited for %s, which %s', cause.upstream, case cause.verdict
+            when 'cancelled' then 'was cancelled' when 'dropped' then 'failed and was dropped'
+            else 'did not arrive within a week' end));
+    end if;
+
+    was_blocked := exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked');
+    -- Row by row: as a join, PostgreSQL could read all dependencies of the job for each page.
+    for edge in select * from unnest(subsystems, keys, verdicts) as u (subsystem, key, verdict) loop
+        update gaia.dependency set state = case when is_waiting then edge.verdict else 'closed' end, since = now()
+        where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, edge.subsystem, edge.key)
+          and state not in ('met', 'closed');
+    end loop;
+    if not is_waiting then
+        return true;
+    end if;
+    if cause.verdict = 'blocked' and not was_blocked then
+        insert into gaia.outbox (topic, type, subject, data)
+        values ('job.blocked', 'job.blocked', the_key, jsonb_strip_nulls(jsonb_build_object(
+            'job', job.type, 'key', the_key, 'for', job.subject, 'upstream', cause.upstream)));
+    end if;
+
+    -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.
+    perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
+    order by upstream_subsystem desc, upstream_key desc limit 1;
+    if not found then
+        release_at := greatest(now(), job.due_at);
+        update gaia.job set not_before = release_at, due_at = null where subsystem = the_subsystem and key = the_key;
+        -- A parked repeat may have added the row.
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, release_at, 'scheduled')
+        on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'scheduled', worker = null, epoch = null;
+        perform pg_notify('gaia_scheduled_job', '');
+    end if;
+    return true;
+end $$;
+
+-- Cancels a job if this dependency of it is part of a cycle. Only transactions that did not see each other can make one. Each
+-- dependency is checked after its commit, so the check of the last one sees the whole cycle.
+create or replace function gaia.break_cycle(the_subsystem text, the_key text, its_subsystem text, its_key text) returns void
+language plpgsql as $$
+begin
+    perform from gaia.job
+    where subsystem = the_subsystem and key = the_key and not_before = gaia.never() for no key update skip locked;
+    if not found then
+        return;
+    elsif gaia.waits_for(array[its_subsystem], array[its_key], the_subsystem, the_key) then
+        perform gaia.cancel_at_once(
+            the_subsystem, the_key, format('it waited for %s/%s, which waits for it: a cycle', its_subsystem, its_key));
+    else
+        update gaia.dependency set acyclic = true
+        where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
+    end if;
+end $$;
+
+revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out, gaia.settle_dependencies,
+    gaia.cancel_at_once, gaia.break_cycle from public;
+
+-- 'waiting' or 'blocked' for a job that waits for other jobs, and null for any other.
+create or replace function gaia.wait_of(the_subsystem text, the_key text, not_before timestamptz) returns text
+language sql stable as $$
+    select case when not_before = gaia.never() then
+        case when exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked')
+        then 'blocked' else 'waiting' end
+    end
+$$;

@@ -1,0 +1,107 @@
+-- Stores, reads and searches the memories of a user.
+
+-- name: add
+-- $1 principal, $2 user, $3 type, $4 content, $5 language, $6 tags, $7 metadata, $8 session, $9 source, $10 the memory that it
+-- replaces or null, $11 the most memories of a user, $12 the key of the job or null
+select document, is_new from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text);
+
+-- name: change
+-- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source
+select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text);
+
+-- name: delete
+-- $1 principal; $2 user or $3 id
+select gaia.memory_delete($1, $2::text, $3::int8);
+
+-- name: read
+-- Memories by id, and optionally those that have replaced them.
+-- $1 principal, $2 ids, $3 whether to add the replacements
+select gaia.memory_document(m)
+from gaia.memory m
+where m.id = any ($2::int8[] || array(select replaced_by from gaia.memory where $3 and id = any ($2::int8[])))
+  and (select principal from gaia.memory_user where id = m.owner) = $1;
+
+-- name: list
+-- A page of a user's memories, the newest first.
+-- $1 to $6 the filters, $7 principal, $8 user, $9 below this id, $10 at most
+select gaia.memory_document(m)
+from gaia.memory m
+where m.owner = (select id from gaia.memory_user where principal = $7 and name = $8) and m.id < $9
+  and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
+order by m.id desc
+limit $10;
+
+-- name: accessed
+-- Adds to the access counts. It skips locked rows, so it cannot deadlock with a deletion. Returns the ids that it skipped.
+-- $1 ids, $2 counts, $3 times of the last access
+with locked as materialized (
+    select id from gaia.memory where id = any ($1) for no key update skip locked
+), counted as (
+    update gaia.memory m
+    set accesses = m.accesses + a.count, accessed_at = greatest(m.accessed_at, a.at)
+    from unnest($1::int8[], $2::int8[], $3::timestamptz[]) as a (id, count, at)
+    where m.id = a.id and (a.id in (select id from locked)) is true
+)
+select id from gaia.memory where id = any ($1) and id not in (select id from locked);
+
+-- name: noteJob
+-- $1 the key of the job, $2 owner, $3 ids
+select gaia.memory_note_job($1, $2, $3);
+
+-- name: scope
+-- What a search must know about a user. With filters, `ids` are the memories that pass. Without, they are the few that do not.
+-- $1 to $6 the filters, $7 principal, $8 user, $9 whether there are filters, $10 whether to read the ids
+select u.id, u.vector_version, u.vector_removals,
+    array(
+        select m.id from gaia.memory m
+        where $10 and $9 and m.owner = u.id
+          and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
+        union all
+        select id from gaia.memory where $10 and not $9 and not $6 and owner = u.id and ended_at is not null) as ids,
+    to_regtype('vector') is not null and to_regoperator('<~>(bit,bit)') is not null as has_pgvector
+from gaia.memory_user u
+where u.principal = $7 and u.name = $8;
+
+-- name: searchPgvector
+-- The nearest vectors, with pgvector. It takes the 300 whose signs differ least, from the index alone, and ranks these exactly.
+-- $1 owner, $2 model, $3 vector, $4 ids, $5 whether only these pass (or else all others), $6 at most
+select v.memory
+from gaia.memory_vector v
+where v.model + 0 = $2 and v.memory = any (array(
+    select memory from gaia.memory_vector
+    where owner = $1 and model = $2 and (memory in (select unnest($4::int8[]))) = $5
+    order by signs <~> (select gaia.memory_signs($3::float8[]::real[]))
+    limit 300))
+order by v.embedding::vector <#> (select $3::float8[]::vector), v.memory desc
+limit $6;
+
+-- name: searchText
+-- The memories that have any word of the query, the best first. The rank is BM25 with k1 = 1.2 and b = 0.75 (Robertson and Zaragoza,
+-- "The Probabilistic Relevance Framework", 2009). Memories are short, so a word counts once in each.
+-- The limits bound the work. Long words are usually the rare ones, and a word that thousands of memories have says little.
+-- $1 to $6 the filters, $7 owner, $8 query, $9 at most
+with word as (
+    select word
+    from gaia.memory_user u, unnest(u.languages) language, unnest(gaia.memory_words(u.id, language, $8)) word
+    where u.id = $7
+    group by word
+    order by length(word) desc, word
+    limit 32
+), hit as materialized (
+    select hits.*
+    from word, lateral (
+        select id, length, (count(*) over ())::float8 as found_in
+        from (
+            select m.id, m.length from gaia.memory m
+            where m.words @> array[word.word] collate "C"
+              and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
+            limit 5000) m) hits
+)
+select id
+from hit
+group by id, length
+order by
+    sum(ln(((select memories from gaia.memory_user where id = $7) + 1) / (found_in + 0.5)))
+    / (1.3 + 0.9::float8 * length / (select avg(length)::float8 from hit)) desc,
+    id desc
+limit $9;

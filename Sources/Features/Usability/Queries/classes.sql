@@ -1,0 +1,48 @@
+-- Classes, consent and retention.
+
+-- name: classList
+-- For gaia usability classes. The column names are the headings.
+-- $1 class or null
+select c.id as class, coalesce(c.title, '') as title,
+    case when c.teacher is null then '(none)'
+        when exists (select from gaia.access_token where name = c.teacher and role is not null) then c.teacher
+        else c.teacher || ' (no token)' end as teacher,
+    m.present::text, m.struggling::text, c.threshold::text, c.alerts_max::text as "most alerts",
+    extract(epoch from c.escalate_after)::int8 || ' s' as "escalate after"
+from usability.class c
+cross join lateral (
+    select count(*) as present, count(*) filter (where state = 'struggling') as struggling
+    from usability.member where class = c.id and state <> 'away') m
+where $1::text is null or c.id = $1
+order by c.id;
+
+-- name: classSet
+-- Null keeps a value. An empty title or teacher removes it.
+-- $1 class, $2 title, $3 teacher, $4 threshold, $5 the most alerts, $6 seconds until escalation
+update usability.class
+set title = nullif(coalesce($2::text, title), ''), teacher = nullif(coalesce($3::text, teacher), ''),
+    threshold = coalesce($4::float8, threshold), alerts_max = coalesce($5::int4, alerts_max),
+    escalate_after = coalesce(make_interval(secs => $6::int4), escalate_after)
+where id = $1;
+
+-- name: consentSet
+-- $1 learner, $2 whether it is granted
+select usability.set_consent($1, $2);
+
+-- name: forget
+-- $1 learner
+select events, jobs_left from usability.forget($1);
+
+-- name: prune
+-- Deletes some old rows. Returns whether that was all.
+-- $1 days, $2 days for snapshots
+select usability.prune(now() - make_interval(days => $1), now() - make_interval(days => $2));
+
+-- name: pruned
+-- A transaction of its own: usability.tick locks this row first and the events afterwards.
+update usability.upkeep set pruned_at = now();
+
+-- name: eventsDrop
+-- Drops old events. Returns false if that is not possible now.
+-- $1 days
+select usability.drop_events(now() - make_interval(days => $1));

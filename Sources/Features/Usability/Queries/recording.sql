@@ -1,0 +1,155 @@
+-- Stores the events of learners, and updates their state and alerts.
+
+-- name: begin
+-- The first statement of a transaction that stores data about learners. Returns the time.
+select now(), usability.lock_consent(true);
+
+-- name: classesAdd
+-- $1 classes
+insert into usability.class (id)
+select distinct c from unnest($1::text[]) c where not exists (select from usability.class where id = c offset 0) order by 1
+on conflict do nothing;
+
+-- name: eventsAdd
+-- Stores and counts the events that are new. Returns them, and for answers the times of their cohorts.
+-- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow
+with stored as (
+    insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, app)
+    select *, $13::text from unnest(
+        $1::text[], $2::timestamptz[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
+        $10::text[], $11::int4[], $12::int4[])
+    on conflict do nothing
+    returning learner, at, id, class, lesson, item, kind, duration_ms, wait_ms
+), progress as (
+    insert into usability.progress (class, lesson, item, learner, at, duration_ms)
+    select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < $14 then duration_ms end
+    from stored
+    where kind in ('correct', 'error') and item is not null
+    order by at
+    on conflict do nothing
+), counted as (
+    insert into usability.event_count as c
+    select date_trunc('minute', at), lesson, pg_backend_pid(), count(*), count(*) filter (where kind = 'correct'),
+        count(*) filter (where kind = 'error'), count(*) filter (where kind = 'hint'), count(*) filter (where kind = 'help')
+    from stored
+    group by 1, 2
+    on conflict (minute, lesson, writer) do update
+    set events = c.events + excluded.events, correct = c.correct + excluded.correct, errors = c.errors + excluded.errors,
+        hints = c.hints + excluded.hints, help_requests = c.help_requests + excluded.help_requests
+)
+select s.learner, s.at, s.id, c.median, c.deviation
+from stored s
+left join lateral (
+    select median, deviation from usability.cohort where s.duration_ms > 0 and lesson = s.lesson and item = s.item offset 0) c on true;
+
+-- name: partitionsAdd
+-- $1 times
+select usability.add_partitions($1);
+
+-- name: membersAdd
+-- Adds new members and their classes. For "offset 0", see `SQL.membersLock`.
+-- $1 classes, $2 learners, $3 whether consent is assumed
+with new as materialized (
+    select * from unnest($1::text[], $2::text[]) as w (class, learner)
+    where not exists (select from usability.member m where m.class = w.class and m.learner = w.learner offset 0)
+), classes as (
+    insert into usability.class (id)
+    select distinct class from new where not exists (select from usability.class where id = new.class offset 0) order by 1
+    on conflict do nothing
+    returning id
+)
+insert into usability.member (class, learner)
+select * from new
+-- The count makes the classes come first.
+where (select count(*) from classes) >= 0
+  and coalesce((select is_granted from usability.consent where learner_hash = usability.hash(new.learner)), $3)
+order by 1, 2
+on conflict do nothing;
+
+-- name: membersLock
+-- Locks and reads the members who have given consent. The caller has sorted them.
+-- $1 classes, $2 learners, $3 whether consent is assumed
+select m.class, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
+    m.cleared_at, c.threshold + m.threshold_raise, c.working_since
+from unnest($1::text[], $2::text[]) as w (class, learner)
+-- With "offset 0", the planner cannot read a whole table that was small when it made the plan.
+cross join lateral (select * from usability.class where id = w.class offset 0) c
+cross join lateral (select * from usability.member where class = w.class and learner = w.learner for no key update) m
+where coalesce((select is_granted from usability.consent where learner_hash = usability.hash(w.learner)), $3);
+
+-- name: membersSave
+-- Updates members that the caller has locked. As an upsert, it always uses the primary key.
+-- $1 to $13: one array for each column, $14 whether the learner struggles with the item
+with saved as (
+    insert into usability.member (
+        class, learner, name, lesson, item, active_at, history, state, since, score, reason, has_alert, ended_at)
+    select * from unnest(
+        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::timestamptz[], $7::bytea[], $8::text[], $9::timestamptz[],
+        $10::float8[], $11::text[], $12::bool[], $13::timestamptz[])
+    on conflict (class, learner) do update
+    set name = excluded.name, lesson = excluded.lesson, item = excluded.item, active_at = excluded.active_at,
+        history = excluded.history, state = excluded.state, since = excluded.since, score = excluded.score,
+        reason = excluded.reason, has_alert = excluded.has_alert, ended_at = excluded.ended_at
+)
+insert into usability.progress as p (class, lesson, item, learner, has_struggled)
+select * from unnest($1, $4, $5, $2, $14::bool[]) as m (class, lesson, item, learner, struggles) where struggles
+on conflict (class, lesson, item, learner) do update set has_struggled = true where not p.has_struggled;
+
+-- name: membersSilent
+-- The learners who are present, but have done nothing for 30 seconds.
+select class, learner from usability.member where state <> 'away' and active_at < now() - interval '30 seconds';
+
+-- name: alertEnd
+-- $1 class, $2 learner, $3 outcome
+select usability.end_alert($1, $2, $3);
+
+-- name: alertRaise
+-- $1 class, $2 learner, $3 reasons
+select usability.raise_alert($1, $2, $3::jsonb);
+
+-- name: alertUpdate
+-- $1 class, $2 learner, $3 reasons
+select usability.update_alert($1, $2, $3::jsonb);
+
+-- name: alertsOpen
+-- $1 classes
+select usability.open_alerts($1);
+
+-- name: reviewBegin
+-- Notes that the queue has moved. Returns the time, and whether old data is due to be deleted.
+update usability.upkeep set review_due_at = null returning now(), pruned_at < now() - interval '1 hour';
+
+-- name: cohortsUpdate
+-- Computes the answer times of the items that learners work on, as AnswerTimes does. A cohort with many answers changes slowly.
+-- $1 the fewest answers, $2 the most
+insert into usability.cohort as c (lesson, item, answers, median, deviation, at)
+select due.lesson, due.item, t.answers, case when t.answers >= $1 then t.median end,
+    (select percentile_cont(0.5) within group (order by abs(time - t.median)) from unnest(t.times) time), now()
+from (
+    select lesson, item
+    from (select distinct lesson, item from usability.member where state <> 'away' and item is not null) m
+    left join lateral (select answers, at from usability.cohort where lesson = m.lesson and item = m.item offset 0) old on true
+    where old.at is null or old.answers < 30 or old.at < now() - interval '5 minutes'
+    order by old.at nulls first
+    limit 500) due
+cross join lateral (
+    select count(*) as answers, array_agg(time) as times, percentile_cont(0.5) within group (order by time) as median
+    from (
+        select ln(duration_ms) as time from usability.progress
+        where lesson = due.lesson and item = due.item and duration_ms > 0
+        order by at desc limit $2) latest) t
+order by 1, 2
+on conflict (lesson, item) do update
+set answers = excluded.answers, median = excluded.median, deviation = excluded.deviation, at = excluded.at;
+
+-- name: rate
+-- Stores a rating once. Returns whether the learner has given consent.
+-- $1 learner, $2 id, $3 class, $4 lesson, $5 app, $6 rating, $7 comment or null, $8 whether consent is assumed
+with consent as (
+    select coalesce((select is_granted from usability.consent where learner_hash = usability.hash($1)), $8) as is_granted
+), stored as (
+    insert into usability.rating (learner, id, class, lesson, app, rating, comment)
+    select $1, $2, $3, $4, $5, $6, $7::text from consent where is_granted
+    on conflict do nothing
+)
+select is_granted from consent;

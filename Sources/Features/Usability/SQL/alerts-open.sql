@@ -1,2 +1,0 @@
--- $1 classes
-select usability.open_alerts($1)

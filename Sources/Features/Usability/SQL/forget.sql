@@ -1,2 +1,0 @@
--- $1 learner
-select events, jobs_left from usability.forget($1)

@@ -1,2 +1,0 @@
--- $1 times
-select usability.add_partitions($1)
