@@ -13,7 +13,7 @@ import Synchronization
 ///                                         teacher's page ◀── gaia web ◀── gaia.events ◀── leader ◀──┘
 /// ```
 ///
-/// `Detector` decides, and ``UsabilityStore`` reads and writes. The rules for alerts, consent and retention are SQL functions in 
+/// `Detector` decides, and ``UsabilityStore`` reads and writes. The rules for alerts, consent and retention are SQL functions in
 /// usability-functions.sql.
 package final class UsabilitySubsystem: Subsystem {
     /// How long `gaia status` mentions rejected events.

@@ -21,7 +21,8 @@ enum DatabaseChecks {
         case .behind(let names):
             [
                 Finding(
-                    .schemaBehind, "database", "The schema is older than this program's: \(names.joined(separator: ", ")).",
+                    .schemaBehind, "database",
+                    "The schema is older than this program's: \(names.joined(separator: ", ")).",
                     remedy: "run gaia migrate as the owner of the schema")
             ]
         case .ahead(let names):

@@ -17,7 +17,8 @@ struct MigrateCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Flag(help: "Replace the functions of a newer program with those of this one, after you have rolled back a release.")
+    @Flag(
+        help: "Replace the functions of a newer program with those of this one, after you have rolled back a release.")
     var revertFunctions = false
 
     func run() async throws {

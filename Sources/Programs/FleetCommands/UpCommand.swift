@@ -3,11 +3,11 @@ import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
 import FleetModel
-import GAIAFleetMonitoring
 import FleetObservability
 import FleetStore
 import FleetWeb
 import FleetWorker
+import GAIAFleetMonitoring
 import ServiceLifecycle
 
 /// `gaia up`

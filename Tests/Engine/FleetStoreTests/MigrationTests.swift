@@ -62,7 +62,8 @@ struct MigrationTests {
     }
 
     private static func start(_ schemas: [Schema], _ ledger: Ledger) async throws {
-        try await ledger.store.awaitReady(ledger.configuration, schemas: schemas, limit: .seconds(20), logger: Ledger.logger)
+        try await ledger.store.awaitReady(
+            ledger.configuration, schemas: schemas, limit: .seconds(20), logger: Ledger.logger)
     }
 
     @Test("An older program starts with newer functions, and puts its own back only if asked")
@@ -96,7 +97,9 @@ struct MigrationTests {
             #expect(try await Self.number("'toy.answer'::regproc::oid", ledger) == id)
             try await ledger.store.migrate([Self.toy(Self.answer(3, returns: "bigint"))])
             #expect(try await Self.number("toy.answer()", ledger) == 3)
-            #expect(try await Self.number("select count(*) from pg_proc where pronamespace = 'toy'::regnamespace", ledger) == 1)
+            #expect(
+                try await Self.number("select count(*) from pg_proc where pronamespace = 'toy'::regnamespace", ledger)
+                    == 1)
             #expect(try await Self.number("select count(*) from pg_views where schemaname = 'toy'", ledger) == 0)
         }
     }
