@@ -88,6 +88,7 @@ let api = Group(name: "API")
 let drivers = Group(name: "Drivers")
 let engine = Group(name: "Engine")
 let web = Group(name: "Web")
+let host = Group(name: "Host")
 let features = Group(name: "Features")
 let subsystems = Group(name: "Subsystems")
 let operations = Group(name: "Operations")
@@ -116,6 +117,42 @@ let webSockets: [Target.Dependency] = ["NIOHTTP1", "NIOPosix", "NIOWebSocket"].m
 /// What workers and dispatchers are made of.
 let process: [Target.Dependency] = [
     "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", log, lifecycle,
+]
+
+/// What features are made of.
+let feature: [Target.Dependency] =
+    process + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", arguments]
+
+/// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
+let featureTargets: [Target] = [
+    features.library("JobsAPIFeature", feature),
+
+    features.library("LiveFeature", feature),
+
+    features.library("PullWorkersFeature", feature),
+
+    features.library("SessionsFeature", feature + ["PullWorkersFeature"]),
+
+    features.library(
+        "GatewayFeature",
+        feature + ["CLinux"] + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
+        texts: ["haproxy.cfg"]),
+
+    features.library("DashboardFeature", feature + ["FleetDashboard"]),
+
+    features.library(
+        "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics], texts: ["Queries"], isTestable: true),
+    features.tests(
+        "MemoryTests",
+        [
+            "MemoryFeature", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
+            "PostgresClient", "TestSupport", metricsTestKit,
+        ]),
+
+    features.library("UsabilityFeature", feature + [metrics], texts: ["Queries"], isTestable: true),
+    features.tests(
+        "UsabilityTests",
+        ["UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
 ]
 
 /// Links Swift's libraries into the program, so that it runs where no Swift is installed. Packed relocations make the file and the
@@ -259,10 +296,6 @@ let package = Package(
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ],
             texts: ["openapi.json", "Live/gaia-live.js"]),
-        features.library(
-            "GatewayFeature",
-            ["FleetModel", "FleetStore", "PostgresClient", "CLinux", log, lifecycle]
-                + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") }, texts: ["haproxy.cfg"]),
         engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
@@ -283,7 +316,7 @@ let package = Package(
             ]),
         engine.tests(
             "FleetConfigurationTests",
-            ["FleetConfiguration", "FleetCommands", "FleetModel", "FleetStack", "TestSupport"]),
+            ["AllFeatures", "FleetHost", "FleetConfiguration", "FleetModel", "FleetStack", "TestSupport"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
         engine.tests(
             "FleetSimulationTests",
@@ -310,11 +343,6 @@ let package = Package(
                 metrics,
             ],
             texts: ["Page.js"], isTestable: true),
-        features.library(
-            "MemoryFeature", ["FleetModel", "APISubsystem", "AddressPolicy", "PostgresClient", metrics, log],
-            texts: ["Queries"], isTestable: true),
-        features.library(
-            "UsabilityFeature", ["FleetModel", "PostgresClient", metrics], texts: ["Queries"], isTestable: true),
 
         subsystems.tests(
             "APISubsystemTests",
@@ -345,15 +373,6 @@ let package = Package(
                 "FleetStack",
                 "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
-        features.tests(
-            "MemoryTests",
-            [
-                "MemoryFeature", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
-                "PostgresClient", "TestSupport", metricsTestKit,
-            ]),
-        features.tests(
-            "UsabilityTests",
-            ["UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
 
         // MARK: Operations: what the people who run a fleet look at it with.
 
@@ -408,6 +427,20 @@ let package = Package(
         lab.tests("FleetLabTests", ["FleetLab", "CurlClient", "TestSupport", log, lifecycle]),
         lab.tests("FleetChaosTests", ["FleetChaos", "FleetModel", "FleetStack", "SystemThreads", "TestSupport"]),
 
+        // MARK: Host: what features plug into.
+
+        host.library(
+            "FleetHost",
+            process + [
+                "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "GAIAFleetMonitoring", "FleetObservability",
+                "FleetTracing",
+                "FleetWeb", "CLinux", arguments, tracing,
+            ]),
+        features.library(
+            "AllFeatures",
+            ["FleetHost", "FleetConfiguration", "GAIAFleetSubsystems"]
+                + featureTargets.filter { $0.name.hasSuffix("Feature") }.map { .target(name: $0.name) }),
+
         // MARK: Programs
 
         programs.library(
@@ -418,15 +451,17 @@ let package = Package(
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", "MemoryFeature", tracing,
-                "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems",
+                "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems", "FleetHost",
             ]),
         // What is deployed.
-        programs.executable("gaia", ["FleetCommands", "FleetModel", arguments], linkerSettings: deployed),
+        programs.executable(
+            "gaia", ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", arguments], linkerSettings: deployed),
         // Demo, fault injection and private servers.
         programs.executable(
             "gaia-lab",
             process + [
-                "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetStack", "FleetChaos",
+                "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker",
+                "FleetStack", "FleetChaos",
                 "FleetLab", "APISubsystem", "FleetWeb", "UsabilityFeature", "CurlClient", arguments,
             ], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
@@ -447,7 +482,10 @@ let package = Package(
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",
-            process + ["FleetWorker", "FleetDispatcher", "FleetStack", "SystemThreads", "TestSupport"]),
+            process + [
+                "AllFeatures", "FleetHost", "FleetWorker", "FleetDispatcher", "FleetStack", "SystemThreads",
+                "TestSupport",
+            ]),
         support.support("CProfilerSignals"),
         // Loads for the subsystems, and the same work in plain C to compare with. The benchmarks use them too.
         support.support(
@@ -470,7 +508,7 @@ let package = Package(
             "locking-service", in: "LockingService", process + ["FleetWorker", "FleetConfiguration"]),
         // Two releases of a service, for a rolling deploy.
         usersService("rolling-service", at: "Tests/Support/RollingService"),
-    ]
+    ] + featureTargets
 )
 
 // The simulation runs these targets for minutes, so `./gaia test` optimizes them, although it builds for debugging. Other builds

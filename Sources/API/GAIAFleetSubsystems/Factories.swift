@@ -118,3 +118,9 @@ extension FleetConfiguration {
         return lack.message
     }
 }
+
+extension SubsystemFactory {
+    package static let builtInSettings: [any SettingGroup.Type] = [
+        APISettings.self, BrowserSettings.self, FileSettings.self, NetworkSettings.self, ProcessSettings.self,
+    ]
+}

@@ -42,6 +42,9 @@ public struct FleetConfiguration: SettingGroup {
 
     package private(set) var shared = SharedSettings()
 
+    /// What the program that has loaded these settings consists of. Only FleetHost uses it.
+    package var program: (any Sendable)?
+
     private var values = SettingValues(knowing: [])
     /// What the settings were read from.
     private var source:

@@ -15,12 +15,9 @@ struct SettingValues: Sendable {
     /// Probable mistakes that have no effect.
     private(set) var warnings: [String] = []
 
-    /// Sections of `gaia`. Other services can use the same settings file and variables. They ignore these sections if they
-    /// have no settings in them.
+    /// Sections that `gaia` has without any feature. Other services can share its settings file and variables.
     private static let sectionsOfGaia: Set = [
-        "api", "browser", "dashboard", "dispatcher", "file", "gateway", "http", "live", "memory", "network", "process",
-        "pull",
-        "registry", "retention", "usability",
+        "api", "browser", "dispatcher", "features", "file", "http", "network", "process", "retention",
     ]
 
     init(knowing groups: [any SettingGroup.Type]) {
@@ -39,7 +36,13 @@ struct SettingValues: Sendable {
     /// Whether there are settings under this key, for example under `worker` and `worker.slots`.
     private func isSection(_ key: String) -> Bool { known.keys.contains { $0.hasPrefix("\(key).") } }
 
-    private var foreignSections: Set<String> { Self.sectionsOfGaia.filter { !isSection($0) } }
+    /// Whether this program ignores the section. `gaia` knows all sections. Another service does not know its features, so it
+    /// ignores each section that it has no settings in, unless the name looks like a misspelling.
+    private func isForeign(_ section: String) -> Bool {
+        guard !isSection("features"), !isSection(section), known[section] == nil else { return false }
+        let sections = Self.sectionsOfGaia.union(known.keys.map { String($0.prefix { $0 != "." }) })
+        return sections.contains(section) || sections.closest(to: section) == nil
+    }
 
     // MARK: Reading
 
@@ -71,7 +74,7 @@ struct SettingValues: Sendable {
     private mutating func read(_ node: Node, path: [String], name: String) throws(ConfigurationError) {
         let place = "\(name):\(node.mark?.line ?? 1)"
         let key = path.joined(separator: ".")
-        if path.count == 1, foreignSections.contains(key) { return }
+        if path.count == 1, !key.contains("."), isForeign(key) { return }
         switch node {
         case .mapping(let mapping):
             if mapping.isEmpty, !path.isEmpty, !isSection(key) { try known(key, place) }
@@ -203,11 +206,15 @@ struct SettingValues: Sendable {
     /// A warning about a variable that begins with `GAIA_` but is not a setting. Nil if the variable is known.
     private func warning(aboutVariable name: String, value: String) -> String? {
         let names = known.values.map(\.variable) + [Self.fileVariable]
-        let foreign = foreignSections.map { "GAIA_\($0.uppercased())_" }
+        let words = name.lowercased().split(separator: "_")
+        let hasSection = known.values.contains {
+            $0.variable.hasPrefix("GAIA_\(words.dropFirst().first?.uppercased() ?? "")")
+        }
+        if words.count > 2, !hasSection, isForeign(String(words[1])) { return nil }
         if names.contains(name)
             || perSubsystem.contains(where: { name.hasPrefix(SettingDescription.variable(of: $0.prefix)) })
             || Self.otherVariables.contains(name)
-            || (Self.otherPrefixes + foreign).contains(where: name.hasPrefix) || Self.isFromKubernetes(name, value)
+            || Self.otherPrefixes.contains(where: name.hasPrefix) || Self.isFromKubernetes(name, value)
         {
             return nil
         }

@@ -129,6 +129,8 @@ package final class Dispatcher: Service {
         let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
         let resultsDue = AsyncSignal()
         let record = self.leadership
+        let more = try configuration.duties(
+            DutyContext(store: store, publisher: publisher, record: record, logger: logger))
         let leadership = Leadership(
             store: store, database: configuration.database, name: configuration.name, logger: logger,
             duties: [
@@ -160,7 +162,7 @@ package final class Dispatcher: Service {
                 MemoryDuty(store: store),
                 RegistryDuty(store: store, doubtfulTime: configuration.doubtfulTime, logger: logger),
                 MeasureDuty(store: store, record: record),
-            ], record: record, hasBroker: { [publisher] in publisher.isConnected })
+            ] + more, record: record, hasBroker: { [publisher] in publisher.isConnected })
         try await withThrowingTaskGroup(of: Part.self) { group in
             func add(_ body: @escaping @Sendable () async throws -> Void) {
                 group.addTask {

@@ -4,10 +4,10 @@ import FleetStore
 import Synchronization
 
 /// Whether a dispatcher leads, and what it has done as leader, for metrics and health.
-final class LeadershipRecord: Sendable {
+package final class LeadershipRecord: Sendable {
     /// What the leader counts; the raw values are labels of a metric. All counters start at zero, because Prometheus sees no
     /// increase when a counter first appears with the value 1.
-    enum JobAction: String, CaseIterable {
+    package enum JobAction: String, CaseIterable {
         case republished
         case released, removed, rescued, scheduled, staged
         case workersEnded = "workers-ended"
@@ -75,7 +75,7 @@ final class LeadershipRecord: Sendable {
     }
 
     /// Counts jobs or workers.
-    func count(_ action: JobAction, _ count: Int) { counters[action]?.increment(by: count) }
+    package func count(_ action: JobAction, _ count: Int) { counters[action]?.increment(by: count) }
 
     func countSkippedTicks(_ reason: SkippedTick.Reason, _ count: Int) { skippedTicks[reason]?.increment(by: count) }
 

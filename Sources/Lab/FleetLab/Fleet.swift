@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetStore

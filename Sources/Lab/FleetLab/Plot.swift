@@ -1,5 +1,6 @@
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetStack
 import Foundation
 

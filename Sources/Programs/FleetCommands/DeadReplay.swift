@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 import Logging
@@ -88,9 +89,8 @@ extension DeadSession {
 
     /// - Returns: how many jobs were replayed.
     private func run(_ jobs: [DiscardedJob], _ change: PayloadChange) async throws -> Int {
-        let requests = try await BuiltInSubsystems.withDefinitions { definitions in
-            try jobs.map { (identity: $0.identity, payload: try change.payload(of: $0, definitions)) }
-        }
+        let definitions = try await Features.ofProgram.definitions()
+        let requests = try jobs.map { (identity: $0.identity, payload: try change.payload(of: $0, definitions)) }
         return try await store.replay(requests).count { $0 == .replayed }
     }
 

@@ -1,4 +1,5 @@
 import FleetBroker
+import FleetHost
 import FleetModel
 import FleetStore
 

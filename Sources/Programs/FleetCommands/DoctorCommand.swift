@@ -2,6 +2,7 @@ import AMQPClient
 import ArgumentParser
 import FleetConfiguration
 import FleetDoctor
+import FleetHost
 import FleetModel
 import Foundation
 import ProcessSubsystem
@@ -57,14 +58,13 @@ struct DoctorCommand: AsyncParsableCommand {
             environment: [
                 "GAIA_PROCESS_TIMEOUT_MS": "\(process.timeoutMax.milliseconds)",
                 "GAIA_PROCESS_GRACE_MS": "\(process.graceMax.milliseconds)",
-            ], groups: ProgramSettings.groups)
-        let runs = try await BuiltInSubsystems.withDefinitions(described) { definitions in
-            Dictionary(definitions.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
-        }
+            ], groups: loaded.features.settings)
+        let definitions = try await loaded.features.definitions(described)
+        let runs = Dictionary(definitions.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
         return DoctorConfiguration(
             amqp: amqp, database: try loaded.database("gaia doctor"),
             management: try loaded.management(fallback: amqp),
-            subsystems: subsystems.all, longestRuns: runs)
+            subsystems: loaded.features.subsystems + subsystems.others, longestRuns: runs)
     }
 
     private func listFaults() throws {

@@ -1,10 +1,11 @@
 import AMQPClient
 import ArgumentParser
 import FleetBroker
-import GAIAFleetClient
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import Foundation
+import GAIAFleetClient
 import Logging
 
 /// `gaia enqueue`

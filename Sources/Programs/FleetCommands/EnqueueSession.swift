@@ -1,8 +1,9 @@
 import AMQPClient
 import FleetBroker
-import GAIAFleetClient
 import FleetConfiguration
+import FleetHost
 import FleetModel
+import GAIAFleetClient
 import Logging
 import Synchronization
 
@@ -44,7 +45,7 @@ package struct EnqueueSession: Sendable {
         amqp.stallTimeout = min(amqp.stallTimeout, timeout)
         // This fails at once with a reason. The producer and the consumer would retry instead.
         try await FleetBroker.awaitReady(
-            amqp, FleetBroker.topology(subsystems: BuiltInSubsystems.subsystems),
+            amqp, FleetBroker.topology(subsystems: configuration.features.subsystems),
             limit: min(timeout, configuration.shared.startWait), logger: configuration.logger)
         let left = max(deadline - .now, .milliseconds(1))
         return EnqueueSession(

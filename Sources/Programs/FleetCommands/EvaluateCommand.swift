@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import Foundation
 import UsabilityFeature

@@ -3,6 +3,7 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -118,7 +119,7 @@ private struct JobFinder {
     /// The subsystem that the user named, or else all.
     private func namedSubsystems() async throws -> [String] {
         if let named = subsystem ?? JobIdentity(key)?.subsystem { return [named] }
-        return try await session.store.knownTypes().subsystems.union(BuiltInSubsystems.subsystems).sorted()
+        return try await session.store.knownTypes().subsystems.union(Features.ofProgram.subsystems).sorted()
     }
 
     private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {

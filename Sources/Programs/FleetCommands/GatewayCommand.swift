@@ -1,10 +1,11 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetModel
-import GAIAFleetMonitoring
 import FleetObservability
 import FleetWeb
 import Foundation
+import GAIAFleetMonitoring
 import GatewayFeature
 import ServiceLifecycle
 

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 

@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetModel
 
 /// The options of a job, for `gaia enqueue` and `gaia cron put`.

@@ -1,4 +1,5 @@
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 

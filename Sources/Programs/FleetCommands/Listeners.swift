@@ -1,11 +1,12 @@
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
-import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import FleetWorker
 import Foundation
+import GAIAFleetMonitoring
 
 extension FleetConfiguration {
     /// The configuration of `gaia web`.
@@ -55,9 +56,9 @@ extension FleetConfiguration {
     func dashboard(_ http: HTTPConfiguration) throws -> Dashboard {
         try Dashboard(
             http, settings(DashboardSettings.self), management: management(fallback: http.amqp),
-            subsystems: BuiltInSubsystems.subsystems, logger: logger
+            subsystems: features.subsystems, logger: logger
         ) {
-            try await BuiltInSubsystems.withDefinitions { $0 }
+            try await features.definitions()
         }
     }
 }

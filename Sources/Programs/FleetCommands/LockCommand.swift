@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetStore
 
 /// `gaia lock list` and `gaia lock release`

@@ -1,10 +1,11 @@
 import APISubsystem
 import FleetConfiguration
+import FleetHost
 import FleetModel
-import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import Foundation
+import GAIAFleetMonitoring
 import Logging
 import MemoryFeature
 import Metrics
@@ -117,22 +118,5 @@ extension MemoryRequest {
         guard let text = query[name] else { return nil }
         guard let value = read(text) else { throw InvalidParameters("the query parameter '\(name)' must be \(rule)") }
         return value
-    }
-}
-
-extension FleetConfiguration {
-    func memoryStore(metrics: any MetricsFactory, isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool)
-        throws -> MemoryStore
-    {
-        var memory = try settings(MemorySettings.self)
-        memory.embedding.key = try secret("memory", memory.embedding.key, memory.embedding.keyFile, named: "key")
-        memory.next.key = try secret("memory", memory.next.key, memory.next.keyFile, named: "next_key")
-        do {
-            return try MemoryStore(
-                memory, api: settings(APISettings.self), metrics: metrics, logger: logger, isCommand: isCommand,
-                pool: pool)
-        } catch let error as InvalidSetting {
-            throw ConfigurationError(error.description)
-        }
     }
 }

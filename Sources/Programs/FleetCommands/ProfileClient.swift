@@ -1,6 +1,7 @@
 import CurlClient
 import FleetConfiguration
 import FleetHTTP
+import FleetHost
 import Foundation
 
 /// A client for the admin listener of a process.

@@ -1,5 +1,6 @@
 import FleetDispatcher
 import FleetHTTP
+import FleetHost
 import FleetProfiler
 import FleetWorker
 

@@ -1,4 +1,5 @@
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetProfiler
 import FleetWorker

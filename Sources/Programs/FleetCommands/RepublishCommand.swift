@@ -3,6 +3,7 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetStore
 

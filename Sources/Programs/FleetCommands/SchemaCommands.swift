@@ -2,6 +2,7 @@ import AMQPClient
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 import Foundation
@@ -23,9 +24,10 @@ struct MigrateCommand: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            let definitions = try await BuiltInSubsystems.withDefinitions { $0 }
+            let loaded = try settings.load()
+            let definitions = try await loaded.features.definitions()
             // Reading a large ledger takes longer than the normal statement timeout.
-            try await settings.load().withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
+            try await loaded.withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
                 let schemas = Schema.all
                 let isNew = try await store.schemaStatus() == .empty
                 let applied = try await store.migrate(schemas, revertsFunctions: revertFunctions)
@@ -46,12 +48,6 @@ struct MigrateCommand: AsyncParsableCommand {
     }
 }
 
-/// Parses an option with the name of a subsystem.
-func subsystemName(_ text: String) throws -> String {
-    if JobType.isSubsystem(text) { return text }
-    throw ValidationError("'\(text)' is not a valid subsystem name: use lower-case letters, digits and hyphens.")
-}
-
 /// The option `--subsystem`, for the subsystems of your own services.
 struct SubsystemOptions: ParsableArguments {
     @Option(
@@ -60,8 +56,6 @@ struct SubsystemOptions: ParsableArguments {
             "Include the queues of this subsystem, which your own service handles; can be repeated.", valueName: "name"),
         transform: subsystemName)
     var others: [String] = []
-
-    var all: [String] { BuiltInSubsystems.subsystems + others }
 }
 
 /// `gaia topology apply|remove|definitions|users`
@@ -130,10 +124,10 @@ struct TopologyCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                if BuiltInSubsystems.subsystems.contains(name) {
+                let loaded = try settings.load()
+                if loaded.features.subsystems.contains(name) {
                     throw ProcessFailure(.refused, "\(name) is built into gaia and cannot be removed")
                 }
-                let loaded = try settings.load()
                 try await loaded.withStore("gaia topology") { [name] store in
                     let known = try await store.knownTypes()
                     if known.subsystems.contains(name) {

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 
 /// The differences between two JSON Schemas, each with its effect on the values that they allow.

@@ -1,4 +1,5 @@
 import ArgumentParser
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb

@@ -1,53 +1,16 @@
 import ArgumentParser
-import CLinux
 import FleetConfiguration
 import FleetDispatcher
+import FleetHost
 import FleetModel
-import GAIAFleetMonitoring
 import FleetObservability
 import FleetWeb
 import FleetWorker
 import Foundation
+import GAIAFleetMonitoring
 import Logging
 import Metrics
 import ServiceLifecycle
-
-/// Runs services until SIGTERM or SIGINT, then shuts them down gracefully. A second signal ends the process at once.
-package func serve(_ services: [any Service], logger: Logger) async throws {
-    // Each time a batch allocates a large buffer, glibc consolidates all small free chunks (fastbins). Without fastbins there is
-    // nothing to consolidate, and a no-op job needs 5 % less processor time.
-    mallopt(M_MXFAST, 0)
-    let group = ServiceGroup(
-        configuration: ServiceGroupConfiguration(
-            services: services.map {
-                ServiceGroupConfiguration.ServiceConfiguration(
-                    service: $0, successTerminationBehavior: .gracefullyShutdownGroup,
-                    failureTerminationBehavior: .gracefullyShutdownGroup)
-            } + [.init(service: SecondSignal(logger: logger), successTerminationBehavior: .ignore)],
-            gracefulShutdownSignals: [.sigterm, .sigint], logger: logger.quieter))
-    try await group.run()
-}
-
-extension Logger {
-    /// The lifecycle library logs every step at level info; only its warnings are useful here.
-    fileprivate var quieter: Logger {
-        var logger = self
-        logger.logLevel = max(logger.logLevel, .warning)
-        return logger
-    }
-}
-
-/// Restores the default action of the signals when a shutdown starts, so that the next signal ends the process.
-private struct SecondSignal: Service {
-    let logger: Logger
-
-    func run() async throws {
-        try await gracefulShutdown()
-        logger.info("shutting down; another signal ends the process at once")
-        signal(SIGTERM, SIG_DFL)
-        signal(SIGINT, SIG_DFL)
-    }
-}
 
 /// `gaia worker`
 struct WorkerCommand: AsyncParsableCommand {
@@ -67,17 +30,19 @@ struct WorkerCommand: AsyncParsableCommand {
     func run() async throws {
         try await report {
             let loaded = try settings.load()
-            let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
+            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             MetricsSystem.bootstrap(registry)
-            try await BuiltInSubsystems.withHandlers(loaded, registry) { definitions, subsystems in
+            try await loaded.withHandlers(registry) { definitions, subsystems in
                 let configuration = try WorkerConfiguration(loaded, name: name)
                 let exporter = try loaded.tracing("worker", configuration.name, registry)
+                let start = ProcessStart()
                 let registration = try SelfRegistration("worker", configuration.name, loaded)
                 let worker = Worker(
                     configuration, definitions: definitions, subsystems: subsystems, logger: loaded.logger,
                     metrics: registry,
                     onReady: {
                         registration.ready()
+                        start.ready()
                         monitor.stage = .serving
                         StartUpCode.release()
                     })
@@ -86,7 +51,9 @@ struct WorkerCommand: AsyncParsableCommand {
                 let pages = ProfilePages.all(worker: worker)
                 let admin = try loaded.admin("worker", configuration.name, registry, monitor, pages: pages)
                 // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-                let services: [(any Service)?] = [exporter, worker, registration.service(worker.store), admin]
+                let services: [(any Service)?] =
+                    try [exporter, worker, registration.service(worker.store)]
+                    + FleetProcess("worker", configuration.name, loaded, worker.store, start).services() + [admin]
                 try await serve(services.compactMap(\.self), logger: loaded.logger)
             }
         }
@@ -111,11 +78,13 @@ struct DispatcherCommand: AsyncParsableCommand {
             if try loaded.settings(HTTPSettings.self).listen != nil {
                 loaded.logger.info("http.listen is set, but a dispatcher does not use it: gaia web serves the HTTP API")
             }
-            let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
+            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("dispatcher", configuration.name, registry)
+            let start = ProcessStart()
             let registration = try SelfRegistration("dispatcher", configuration.name, loaded)
             let dispatcher = Dispatcher(configuration, logger: loaded.logger, metrics: registry) {
                 registration.ready()
+                start.ready()
                 monitor.stage = .serving
                 StartUpCode.release()
             }
@@ -124,6 +93,7 @@ struct DispatcherCommand: AsyncParsableCommand {
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
             var services: [any Service] = exporter.map { [$0, dispatcher] } ?? [dispatcher]
             services.append(registration.service(dispatcher.store))
+            services += try FleetProcess("dispatcher", configuration.name, loaded, dispatcher.store, start).services()
             let pages = ProfilePages.all(dispatcher: dispatcher)
             if let admin = try loaded.admin("dispatcher", configuration.name, registry, monitor, pages: pages) {
                 services.append(admin)

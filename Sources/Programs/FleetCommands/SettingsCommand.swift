@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetModel
 
 /// `gaia settings`
@@ -11,8 +12,8 @@ struct SettingsCommand: AsyncParsableCommand {
     var yaml = false
 
     func run() async throws {
-        if yaml { return Terminal.print(PrintableText(lines: String(ProgramSettings.file.dropLast()))) }
-        let rows = FleetConfiguration.descriptions(ProgramSettings.groups).map {
+        if yaml { return Terminal.print(PrintableText(lines: String(Features.ofProgram.settingsFile.dropLast()))) }
+        let rows = FleetConfiguration.descriptions(Features.ofProgram.settings).map {
             [$0.key, $0.variable, $0.fallback ?? "-", $0.summary]
         }
         Terminal.print(Terminal.table(["setting", "variable", "default", "meaning"], rows))

@@ -3,6 +3,7 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 
@@ -47,7 +48,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                if BuiltInSubsystems.subsystems.contains(name), pull != (name == SessionTask.type.subsystem) {
+                if Features.ofProgram.subsystems.contains(name), pull != (name == SessionTask.type.subsystem) {
                     throw ProcessFailure(
                         .refused, "\(name) is built into gaia, and only \(pull ? "Swift" : "pull") workers serve it")
                 }

@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -116,10 +117,4 @@ struct TokenCommand: AsyncParsableCommand {
             }
         }
     }
-}
-
-/// Parses the name of a token, session, lesson or capability.
-func shortName(_ text: String) throws -> String {
-    guard let flaw = SessionTask.flaw(inName: text) else { return text }
-    throw ValidationError("A name \(flaw).")
 }

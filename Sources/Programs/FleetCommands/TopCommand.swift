@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetDashboard
 import FleetDoctor
+import FleetHost
 import FleetModel
 import Foundation
 
@@ -36,7 +37,7 @@ struct TopCommand: AsyncParsableCommand {
             let amqp = try loaded.amqp("gaia top")
             let run = TopRun(
                 amqp: amqp, database: try loaded.database("gaia top"),
-                management: try loaded.management(fallback: amqp), known: BuiltInSubsystems.subsystems,
+                management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
                 interval: .milliseconds(Int(interval * 1_000)))
             var status: Int32 = 0
             if once {

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 
 /// A change of a job type between two releases, and how to deploy it.

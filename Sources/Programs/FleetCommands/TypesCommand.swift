@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetDashboard
+import FleetHost
 import FleetModel
 import FleetStore
 import Foundation

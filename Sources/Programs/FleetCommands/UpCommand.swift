@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetDashboard
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetObservability
 import FleetStore
@@ -37,7 +38,7 @@ extension FleetConfiguration {
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + introduction,
             last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 4)
-        let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
+        let (registry, monitor) = (metricsRegistry(), HealthMonitor())
         let exporter = try tracing("fleet", configuration.name, registry)
         let dispatcherEntry = try SelfRegistration("dispatcher", configuration.name, self)
         let dispatcher = Dispatcher(configuration, logger: logger, metrics: registry) {
@@ -58,7 +59,7 @@ extension FleetConfiguration {
             ready.partIsReady(adding: [url] + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
         }
         let gateway = try await embeddedGateway(server.token, monitor, ready)
-        try await BuiltInSubsystems.withHandlers(self, registry) { definitions, subsystems in
+        try await withHandlers(registry) { definitions, subsystems in
             let working = try WorkerConfiguration(self)
             let workerEntry = try SelfRegistration("worker", working.name, self)
             let worker = Worker(

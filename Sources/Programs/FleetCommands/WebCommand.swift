@@ -2,10 +2,11 @@ import ArgumentParser
 import CLinux
 import FleetConfiguration
 import FleetDashboard
-import GAIAFleetMonitoring
+import FleetHost
 import FleetObservability
 import FleetWeb
 import Foundation
+import GAIAFleetMonitoring
 import ServiceLifecycle
 
 /// `gaia web`
@@ -29,7 +30,7 @@ struct WebCommand: AsyncParsableCommand {
             raiseDescriptorLimit()
             // Requests move between threads. With an arena for each thread, memory that one has freed is of no use to the others.
             mallopt(M_ARENA_MAX, 2)
-            let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
+            let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("web", configuration.name, registry)
             let dashboard = try loaded.dashboard(configuration)
             let registration = try SelfRegistration("web", configuration.name, loaded)

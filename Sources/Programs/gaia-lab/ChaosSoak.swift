@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetChaos
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetLab
 import FleetModel
 import FleetStack

@@ -1,6 +1,7 @@
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetLab
 import FleetModel
 import FleetStack

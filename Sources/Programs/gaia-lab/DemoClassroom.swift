@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetCommands
+import FleetHost
 import FleetLab
 import FleetModel
 import Foundation

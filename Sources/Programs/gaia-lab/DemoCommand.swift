@@ -3,6 +3,7 @@ import ArgumentParser
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetLab
 import FleetModel
 import FleetStack

@@ -4,6 +4,7 @@ import CurlClient
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetLab
 import FleetModel
 import FleetStack
@@ -47,7 +48,7 @@ struct DemoRun: Sendable {
         return try await configuration.withStore("gaia demo") { store in
             try await store.migrate()
             try await FleetBroker.awaitReady(
-                amqp, FleetBroker.topology(subsystems: BuiltInSubsystems.subsystems), limit: .seconds(30),
+                amqp, FleetBroker.topology(subsystems: configuration.features.subsystems), limit: .seconds(30),
                 logger: logger)
             Progress.shared.show("starting a dispatcher and two workers …")
             try fleet.start("dispatcher", name: "dispatcher")

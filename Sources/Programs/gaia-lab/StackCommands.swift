@@ -3,6 +3,7 @@ import FleetBroker
 import FleetCommands
 import FleetConfiguration
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetObservability
 import FleetStack

@@ -1,10 +1,13 @@
+import AllFeatures
 import ArgumentParser
 import FleetCommands
+import FleetHost
 import FleetModel
 
 /// The program `gaia`, which you deploy.
 @main
 struct Gaia: Program {
+    static let features = Features.standard
     static let configuration = CommandConfiguration(
         commandName: "gaia",
         abstract: "A worker fleet for typed jobs, on RabbitMQ and PostgreSQL.",
@@ -18,5 +21,5 @@ struct Gaia: Program {
 
             \(FleetCommands.exitStatuses)
             """,
-        version: FleetModel.version, subcommands: FleetCommands.all)
+        version: FleetModel.version, subcommands: FleetCommands.all(adding: features.all.flatMap(\.commands)))
 }

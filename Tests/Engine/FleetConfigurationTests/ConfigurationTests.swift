@@ -1,9 +1,10 @@
 import APISubsystem
+import AllFeatures
 import BrowserSubsystem
 import FileSubsystem
-import FleetCommands
 import FleetConfiguration
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetWeb
 import FleetWorker
@@ -18,20 +19,20 @@ extension SettingDescription: CustomTestStringConvertible {
 }
 
 /// All settings of `gaia`.
-private let allSettings = FleetConfiguration.descriptions(ProgramSettings.groups)
+private let allSettings = FleetConfiguration.descriptions(Features.standard.settings)
 
 private func read(
     _ yaml: String? = nil, _ environment: [String: String] = [:]
 ) throws(ConfigurationError) -> FleetConfiguration {
     try FleetConfiguration(
-        file: yaml.map { ("gaia.yaml", $0) }, environment: environment, groups: ProgramSettings.groups)
+        file: yaml.map { ("gaia.yaml", $0) }, environment: environment, groups: Features.standard.settings)
 }
 
 /// Reads all settings. Returns the error, or an empty text if there is none.
 private func flaw(_ yaml: String? = nil, _ environment: [String: String] = [:]) -> String {
     do throws(ConfigurationError) {
         let configuration = try read(yaml, environment)
-        for group in ProgramSettings.groups + [WorkerSettings.self] { _ = try configuration.settings(group) }
+        for group in Features.standard.settings + [WorkerSettings.self] { _ = try configuration.settings(group) }
         return ""
     } catch {
         return error.description
@@ -271,9 +272,10 @@ struct ConfigurationTests {
     func settingsFile() throws {
         // Swift Testing would compare the texts line by line, which takes minutes.
         let isCurrent =
-            try String(contentsOfFile: "\(packageRoot)/configs/gaia.yaml", encoding: .utf8) == ProgramSettings.file
+            try String(contentsOfFile: "\(packageRoot)/configs/gaia.yaml", encoding: .utf8)
+            == Features.standard.settingsFile
         #expect(isCurrent)
-        #expect(flaw(ProgramSettings.file) == "")
+        #expect(flaw(Features.standard.settingsFile) == "")
     }
 
     @Test("A YAML text block can end with a line break")

@@ -1,7 +1,8 @@
+import AllFeatures
 import BrowserSubsystem
 import FileSubsystem
-import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetStack
 import Foundation
 import TestSupport
@@ -88,7 +89,7 @@ struct DeploymentFilesTests {
 
     @Test("Every variable in the units and manifests is a setting")
     func variables() throws {
-        let known = Set(FleetConfiguration.descriptions(ProgramSettings.groups).map(\.variable))
+        let known = Set(FleetConfiguration.descriptions(Features.standard.settings).map(\.variable))
         for file in try Self.files("systemd") + Self.files("kubernetes") {
             let text = try String(contentsOf: file, encoding: .utf8)
             for variable in text.matches(of: /GAIA_[A-Z_]+/).map({ String($0.output) }) {
@@ -110,7 +111,7 @@ struct DeploymentFilesTests {
             // Skip images.
             guard let text = try? String(contentsOf: file, encoding: .utf8) else { continue }
             for variable in Set(text.matches(of: /GAIA_[A-Z_]*[A-Z]/).map { String($0.output) }) {
-                let settings = try? FleetConfiguration(environment: [variable: "1"], groups: ProgramSettings.groups)
+                let settings = try? FleetConfiguration(environment: [variable: "1"], groups: Features.standard.settings)
                 #expect(settings?.warnings ?? [] == [], "\(file.lastPathComponent)")
             }
         }
@@ -121,7 +122,7 @@ struct DeploymentFilesTests {
         let text = try String(contentsOf: Self.configs.appending(path: "gaia.yaml"), encoding: .utf8)
         let whole = text.replacing(/(?m)^( +)# ([a-z_]+: )/) { "\($0.output.1)\($0.output.2)" }
         let configuration = try FleetConfiguration(
-            file: ("gaia.yaml", whole), environment: [:], groups: ProgramSettings.groups)
+            file: ("gaia.yaml", whole), environment: [:], groups: Features.standard.settings)
         #expect(try configuration.settings(FileSettings.self).roots.map(\.name) == ["data", "templates"])
         #expect(try configuration.settings(BrowserSettings.self).pool.extensions == ["/opt/extensions/one"])
     }
@@ -134,7 +135,7 @@ struct DeploymentFilesTests {
         let begin = try #require(lines.firstIndex { $0.hasPrefix("  gaia.yaml: |") })
         let yaml = lines[(begin + 1)...].prefix { $0.hasPrefix("    ") }.map { $0.dropFirst(4) }.joined(separator: "\n")
         let configuration = try FleetConfiguration(
-            file: ("gaia.yaml", yaml), environment: [:], groups: ProgramSettings.groups)
+            file: ("gaia.yaml", yaml), environment: [:], groups: Features.standard.settings)
         #expect(configuration.amqpURL?.hasPrefix("amqps://") == true)
         #expect(configuration.databaseURL?.contains("sslmode=verify-full") == true)
     }

@@ -1,6 +1,8 @@
 import AMQPClient
+import AllFeatures
 import FleetBroker
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetStore
@@ -115,6 +117,7 @@ package final class TestFleet: Sendable {
         let number = members.withLock { $0.count + 1 }
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
+        configuration.duties = Features.standard.duties(try Features.standard.load([:]))
         configuration.poll = .milliseconds(20)
         // A worker that starts must take its liveness lock in this time.
         configuration.grace = .seconds(5)

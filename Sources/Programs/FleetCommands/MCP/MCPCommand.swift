@@ -1,11 +1,12 @@
 import ArgumentParser
 import CurlClient
 import FleetConfiguration
+import FleetHost
 import FleetModel
-import GAIAFleetMonitoring
 import FleetStore
 import FleetWeb
 import Foundation
+import GAIAFleetMonitoring
 import Logging
 import ServiceLifecycle
 

@@ -1,4 +1,5 @@
 import CurlClient
+import FleetHost
 import FleetModel
 import FleetWeb
 import MemoryFeature

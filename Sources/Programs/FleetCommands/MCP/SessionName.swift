@@ -1,5 +1,6 @@
 import Digests
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import Foundation
 

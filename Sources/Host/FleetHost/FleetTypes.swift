@@ -5,20 +5,20 @@ import PostgresClient
 
 /// The job types that the fleet has handlers for: those of this program, and those that workers of other services have
 /// registered in the ledger. Without a database, or if it does not answer, only the types of this program.
-struct FleetTypes: Sendable {
+package struct FleetTypes: Sendable {
     /// Sorted by name. What workers have registered overrides what this program says about a type.
-    let types: [JobTypeRecord]
-    let known: KnownTypes
+    package let types: [JobTypeRecord]
+    package let known: KnownTypes
     /// Whether the types in the ledger are included.
-    let isComplete: Bool
+    package let isComplete: Bool
     /// Why the configured ledger could not be read.
     private let gap: LedgerUnavailable?
 
-    var subsystems: [String] { known.subsystems.sorted() }
+    package var subsystems: [String] { known.subsystems.sorted() }
 
     /// - Parameter name: the connection's name in `pg_stat_activity`.
-    init(_ configuration: FleetConfiguration, _ name: String) async throws {
-        let own = try await BuiltInSubsystems.withDefinitions { $0.map(JobTypeRecord.init) }
+    package init(_ configuration: FleetConfiguration, _ name: String) async throws {
+        let own = try await configuration.features.definitions().map(JobTypeRecord.init)
         var (registered, remembered, gap) = ([JobTypeRecord](), KnownTypes(), LedgerUnavailable?.none)
         if configuration.databaseURL != nil {
             do {
@@ -32,25 +32,25 @@ struct FleetTypes: Sendable {
         let names = Set(registered.map(\.type))
         types = (registered + own.filter { !names.contains($0.type) }).sorted { $0.type.name < $1.type.name }
         known = KnownTypes(
-            subsystems: remembered.subsystems.union(BuiltInSubsystems.subsystems), types: types.map(\.type.name))
+            subsystems: remembered.subsystems.union(configuration.features.subsystems), types: types.map(\.type.name))
         isComplete = configuration.databaseURL != nil && gap == nil
         self.gap = gap
     }
 
     /// Prints a warning to standard error if types of other services are missing.
-    func warn() {
+    package func warn() {
         if let gap { Terminal.error("gaia: types and subsystems of other services are missing here: \(gap)") }
     }
 }
 
 /// Why the ledger could not be read.
-struct LedgerUnavailable: Error, CustomStringConvertible {
-    let description: String
+package struct LedgerUnavailable: Error, CustomStringConvertible {
+    package let description: String
 }
 
 extension FleetConfiguration {
     /// Reads something from the ledger that a command can do without. If the server refuses the connection, this fails at once.
-    func askLedger<Value: Sendable>(
+    package func askLedger<Value: Sendable>(
         _ name: String, _ question: @Sendable (FleetStore) async throws -> Value
     ) async throws(LedgerUnavailable) -> Value {
         do {

@@ -2,16 +2,19 @@ import FleetModel
 import Synchronization
 
 /// Prints some lines as soon as all parts of the process are ready.
-final class ReadyBanner: Sendable {
+package final class ReadyBanner: Sendable {
     private let state: Mutex<(lines: [PrintableText], missing: Int)>
     private let last: PrintableText
 
-    init(lines: [PrintableText], last: PrintableText, parts: Int) {
+    package init(lines: [PrintableText], last: PrintableText, parts: Int) {
         state = Mutex((lines, parts))
         self.last = last
     }
 
-    func partIsReady(adding lines: [PrintableText] = []) {
+    /// Waits for one more part. Call it before any part runs.
+    package func addPart() { state.withLock { $0.missing += 1 } }
+
+    package func partIsReady(adding lines: [PrintableText] = []) {
         let (all, missing) = state.withLock { state in
             // Variables stay together, so that they can be copied at once.
             let isExport = { (line: PrintableText) in line.description.hasPrefix("  export ") }

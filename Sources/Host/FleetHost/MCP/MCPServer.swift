@@ -4,7 +4,7 @@ import Synchronization
 /// Serves tools by the Model Context Protocol: JSON-RPC 2.0, with one message in each line. It knows nothing about tasks.
 ///
 /// Tool calls run concurrently, so pings and cancellations work while a call waits.
-final class MCPServer: Sendable {
+package final class MCPServer: Sendable {
     /// In these versions, the client begins with `initialize`. The newest is first.
     private static let handshakeVersions = ["2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"]
     /// In this version, each request names the version and the client in `_meta`.
@@ -22,7 +22,7 @@ final class MCPServer: Sendable {
     private let calls = Mutex<[RawJSON: AsyncStream<Void>.Continuation]>([:])
 
     /// - Parameter onClient: called before each request is answered, except pings. It gets the client's name, if the request has it.
-    init(
+    package init(
         streams: StandardStreams, instructions: String, tools: [MCPTool],
         onClient: @escaping @Sendable (String?) async -> Void
     ) {
@@ -59,7 +59,7 @@ final class MCPServer: Sendable {
     }
 
     /// Answers requests until the input ends or the task is cancelled. Then it cancels the running calls.
-    func run() async {
+    package func run() async {
         await withDiscardingTaskGroup { group in
             var buffer: ArraySlice<UInt8> = []
             while let line = await streams.readLine(buffer: &buffer) {

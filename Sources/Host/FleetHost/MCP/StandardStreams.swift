@@ -5,7 +5,7 @@ import Logging
 ///
 /// The blocking calls run on dispatch queues, and a cancelled task stops waiting for them. So a client that neither reads nor writes
 /// cannot delay a shutdown.
-struct StandardStreams: Sendable {
+package struct StandardStreams: Sendable {
     enum Line: Sendable {
         case text([UInt8])
         /// It had more than ``lineBytesMax`` bytes, and was skipped.
@@ -17,7 +17,7 @@ struct StandardStreams: Sendable {
     private let reader = DispatchQueue(label: "stdin"), writer = DispatchQueue(label: "stdout")
     private let logger: Logger
 
-    init(logger: Logger) {
+    package init(logger: Logger) {
         self.logger = logger
         // The process must outlive its client, to give its task back.
         signal(SIGPIPE, SIG_IGN)

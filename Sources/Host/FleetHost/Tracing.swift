@@ -1,9 +1,9 @@
 import FleetConfiguration
 import FleetModel
-import GAIAFleetMonitoring
 import FleetObservability
 import FleetTracing
 import Foundation
+import GAIAFleetMonitoring
 import Logging
 import Tracing
 
@@ -14,7 +14,7 @@ extension FleetConfiguration {
     ///   - kind: the kind of process, such as `worker`.
     ///   - name: the process's name in tables and logs.
     /// - Returns: the service that sends the spans; nil if `trace.url` is not set.
-    func tracing(_ kind: String, _ name: String, _ registry: MetricsRegistry) throws -> SpanExporter? {
+    package func tracing(_ kind: String, _ name: String, _ registry: MetricsRegistry) throws -> SpanExporter? {
         guard let traceURL else { return nil }
         guard let url = URL(string: traceURL), ["http", "https"].contains(url.scheme), url.host != nil else {
             throw ConfigurationError(

@@ -5,7 +5,7 @@ import PostgresClient
 
 extension FleetStore {
     /// - Throws: ``ProcessFailure`` if `gaia migrate` must run first.
-    func requireSchema(_ schemas: [Schema] = [.engine]) async throws {
+    package func requireSchema(_ schemas: [Schema] = [.engine]) async throws {
         guard try await schemaStatus(schemas).needsMigration else { return }
         throw ProcessFailure(.unavailable, "the database has no current schema; run: gaia migrate")
     }
@@ -13,7 +13,7 @@ extension FleetStore {
 
 extension FleetConfiguration {
     /// Like ``withStore(_:connections:statementTimeout:_:)``, but checks the schema first.
-    func withCurrentStore<Value: Sendable>(
+    package func withCurrentStore<Value: Sendable>(
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withStore(applicationName) { store in

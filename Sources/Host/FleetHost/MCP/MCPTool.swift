@@ -1,22 +1,30 @@
 import FleetModel
 
 /// A tool that the model can call.
-struct MCPTool: Sendable {
+package struct MCPTool: Sendable {
     let name: String
     /// Tells the model when and how to use it.
     let description: String
-    var parameters: [String: JSONSchema] = [:]
-    var required: [String] = []
+    let parameters: [String: JSONSchema]
+    let required: [String]
     /// Returns the text for the model. The required arguments are present, and there are no unknown ones.
     let run: @Sendable (Arguments) async throws -> String
 
+    package init(
+        name: String, description: String, parameters: [String: JSONSchema] = [:], required: [String] = [],
+        run: @escaping @Sendable (Arguments) async throws -> String
+    ) {
+        (self.name, self.description, self.parameters, self.required) = (name, description, parameters, required)
+        self.run = run
+    }
+
     /// The arguments of one call.
-    typealias Arguments = DocumentFields
+    package typealias Arguments = DocumentFields
 
     /// Why a call has failed, and what the model should do.
-    struct Failure: Error, CustomStringConvertible {
-        let description: String
-        init(_ description: String) { self.description = description }
+    package struct Failure: Error, CustomStringConvertible {
+        package let description: String
+        package init(_ description: String) { self.description = description }
     }
 
     /// Its entry in `tools/list`.
@@ -49,5 +57,30 @@ struct MCPTool: Sendable {
         } catch {
             return result("\(error)", isError: true)
         }
+    }
+}
+
+/// The tools of one feature.
+package struct MCPToolSet: Sendable {
+    /// Tells the model when to use them.
+    package let instructions: String
+    package let tools: [MCPTool]
+
+    package init(instructions: String, tools: [MCPTool]) { (self.instructions, self.tools) = (instructions, tools) }
+}
+
+/// What tools can use. They run on the machine of the model's client, which can reach the fleet only over HTTP.
+package struct MCPContext: Sendable {
+    /// The name of this client in the fleet.
+    package let client: String
+    /// Clients with the same token and project share what their tools store.
+    package let project: String
+    /// Sends a request to `gaia web` with the client's token, and returns the body of the response.
+    package let send: @Sendable (_ method: String, _ path: String, _ body: [UInt8]?) async throws -> JSONValue
+
+    package init(
+        client: String, project: String, send: @escaping @Sendable (String, String, [UInt8]?) async throws -> JSONValue
+    ) {
+        (self.client, self.project, self.send) = (client, project, send)
     }
 }

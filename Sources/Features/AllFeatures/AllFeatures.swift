@@ -1,0 +1,26 @@
+import DashboardFeature
+import FleetConfiguration
+import FleetHost
+import GAIAFleetSubsystems
+import GatewayFeature
+import JobsAPIFeature
+import LiveFeature
+import MemoryFeature
+import PullWorkersFeature
+import SessionsFeature
+import UsabilityFeature
+
+extension Features {
+    /// The features of `gaia`. Each comes after those that it requires.
+    package static let standard = Features(
+        [
+            JobsAPIFeature(),
+            LiveFeature(),
+            PullWorkersFeature(),
+            SessionsFeature(),
+            GatewayFeature(),
+            DashboardFeature(),
+            MemoryFeature(),
+            UsabilityFeature(),
+        ], subsystems: SubsystemFactory.builtIn, settings: SubsystemFactory.builtInSettings)
+}

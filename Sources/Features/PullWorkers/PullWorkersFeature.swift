@@ -1,0 +1,11 @@
+import FleetHost
+import FleetModel
+import FleetWeb
+
+/// Workers in any language, which claim jobs over HTTP.
+package struct PullWorkersFeature: Feature {
+    package let name = "pull-workers"
+    package let settings: [any SettingGroup.Type] = [PullSettings.self]
+
+    package init() {}
+}

@@ -1,0 +1,65 @@
+import AMQPClient
+import ArgumentParser
+import FleetConfiguration
+import FleetDispatcher
+import FleetModel
+import FleetStore
+import ServiceLifecycle
+
+/// # FleetHost
+///
+/// What a feature plugs into. A feature is one capability beside the engine, with everything that it needs in one folder. The
+/// commands of `gaia` ask the ``Features`` that are turned on for their parts, and know none of them by name.
+///
+/// ```
+///               ┌─ schema, topology ──▶ gaia migrate, gaia topology
+///               ├─ subsystems ────────▶ gaia worker
+///  Feature ─────┼─ duties ────────────▶ gaia dispatcher
+///               ├─ routes, pages ─────▶ gaia web
+///               └─ commands, settings ▶ gaia
+/// ```
+///
+/// The other files are for writing commands: ``SettingsOptions``, ``report(_:)``, ``Terminal`` and `withStore`.
+///
+/// A feature implements only the requirements that it needs.
+package protocol Feature: Sendable {
+    /// Its name in the setting `features.off`: lower-case letters and hyphens.
+    var name: String { get }
+    /// The names of the features that it cannot work without. They must come before it in the list.
+    var requires: [String] { get }
+    var settings: [any SettingGroup.Type] { get }
+    /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
+    var commands: [any ParsableCommand.Type] { get }
+
+    /// Subsystems that `gaia worker` runs.
+    var subsystems: [SubsystemFactory] { get }
+    /// Job types that the fleet knows although `gaia worker` does not run them. Their subsystems get queues.
+    var jobTypes: [JobDefinition] { get }
+    /// What it needs in the broker, besides the queues of its subsystems.
+    var topology: AMQPTopology { get }
+    /// The `HELP` line of each of its metrics, by name.
+    var metrics: [String: String] { get }
+
+    /// Periodic tasks of the leading dispatcher.
+    func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
+    /// Tools for a model, which talks to the fleet through the Model Context Protocol.
+    func tools(_ context: MCPContext) -> MCPToolSet?
+    /// Services that run in each worker, dispatcher and web process. They stop before the process closes its store.
+    func services(beside process: FleetProcess) throws -> [any Service]
+    /// Services that `gaia up` runs besides the worker, the dispatcher and the web server. They stop first.
+    func services(in fleet: DevelopmentFleet) async throws -> [any Service]
+}
+
+extension Feature {
+    package var requires: [String] { [] }
+    package var settings: [any SettingGroup.Type] { [] }
+    package var commands: [any ParsableCommand.Type] { [] }
+    package var subsystems: [SubsystemFactory] { [] }
+    package var jobTypes: [JobDefinition] { [] }
+    package var topology: AMQPTopology { AMQPTopology() }
+    package var metrics: [String: String] { [:] }
+    package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
+    package func tools(_: MCPContext) -> MCPToolSet? { nil }
+    package func services(beside _: FleetProcess) throws -> [any Service] { [] }
+    package func services(in _: DevelopmentFleet) async throws -> [any Service] { [] }
+}

@@ -1,0 +1,136 @@
+import AMQPClient
+import ArgumentParser
+import FleetBroker
+import FleetConfiguration
+import FleetDispatcher
+import FleetModel
+import FleetObservability
+import FleetWeb
+import Foundation
+
+/// The features of a program, and which of them are turned on.
+package struct Features: Sendable {
+    package let all: [any Feature]
+    package private(set) var on: [any Feature]
+    private let builtIn: [SubsystemFactory]
+    private let builtInSettings: [any SettingGroup.Type]
+
+    /// - Parameter subsystems: those that the program has without any feature, with their `settings`.
+    package init(_ all: [any Feature], subsystems: [SubsystemFactory] = [], settings: [any SettingGroup.Type] = []) {
+        (self.all, on, builtIn, builtInSettings) = (all, all, subsystems, settings)
+    }
+
+    /// The features of this program. Commands are created by the argument parser, so they cannot be given them.
+    @TaskLocal package static var ofProgram = Features([])
+
+    package func isOn(_ name: String) -> Bool { on.contains { $0.name == name } }
+
+    /// - Throws: ``ConfigurationError`` if there is no such feature, or if one that stays on requires it.
+    package func without(_ names: [String]) throws(ConfigurationError) -> Features {
+        for name in names where !all.contains(where: { $0.name == name }) {
+            let known = all.map(\.name).sorted().joined(separator: ", ")
+            throw ConfigurationError(FeatureSettings.key, "there is no feature '\(name)'; choose from \(known)")
+        }
+        var rest = self
+        rest.on.removeAll { names.contains($0.name) }
+        for feature in rest.on {
+            for name in feature.requires where !rest.isOn(name) {
+                throw ConfigurationError(
+                    FeatureSettings.key, "\(feature.name) requires \(name); turn both off, or neither")
+            }
+        }
+        return rest
+    }
+
+    // MARK: Settings
+
+    /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
+    package var settings: [any SettingGroup.Type] {
+        [FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self] + builtInSettings + all.flatMap(\.settings)
+    }
+
+    /// Reads the settings of this program, as ``FleetConfiguration/load(_:groups:)`` does, and turns features off as they say.
+    package func load(_ environment: [String: String]) throws(ConfigurationError) -> FleetConfiguration {
+        var configuration = try FleetConfiguration.load(environment, groups: settings)
+        configuration.program = try without(configuration.settings(FeatureSettings.self).off)
+        return configuration
+    }
+
+    /// The content of `configs/gaia.yaml`.
+    package var settingsFile: String {
+        FleetConfiguration.file(
+            settings,
+            introduction: """
+                Settings of GAIA Fleet, with their defaults. Pass this file with --config or GAIA_CONFIG. Environment variables \
+                override it: the variable of a setting is GAIA_ and its path in capitals, as in GAIA_AMQP_URL. 'gaia settings' \
+                lists them all. An unknown key is an error. An unknown variable is logged as a warning.
+                """)
+    }
+
+    // MARK: What the features that are on add
+
+    /// The subsystems that `gaia worker` can run.
+    package var factories: [SubsystemFactory] { (builtIn + on.flatMap(\.subsystems)).sorted { $0.name < $1.name } }
+
+    /// The subsystems of this program, sorted. Each has its queues, even if no worker serves it.
+    package var subsystems: [String] {
+        let others = [NoopParameters.type.subsystem] + on.flatMap(\.jobTypes).map(\.type.subsystem)
+        return Set(factories.map(\.name) + others).sorted()
+    }
+
+    /// All job types of this program, for commands that only list them.
+    ///
+    /// - Parameter settings: some types take their limits from it.
+    package func definitions(_ settings: FleetConfiguration = FleetConfiguration()) async throws -> [JobDefinition] {
+        try await [NoopParameters.definition] + factories.withDefinitions(settings) { $0 } + on.flatMap(\.jobTypes)
+    }
+
+    /// The engine's topology with queues for these subsystems, and what the features add.
+    package func topology(subsystems: some Sequence<String>) -> AMQPTopology {
+        on.map(\.topology).reduce(into: FleetBroker.topology(subsystems: subsystems)) { whole, part in
+            whole.exchanges += part.exchanges
+            whole.queues += part.queues
+            whole.bindings += part.bindings
+        }
+    }
+
+    package func duties(_ settings: FleetConfiguration) -> @Sendable (DutyContext) throws -> [any Duty] {
+        { context in try on.flatMap { try $0.duties(context, settings: settings) } }
+    }
+}
+
+extension FleetConfiguration {
+    /// The features of the program that has loaded these settings.
+    package var features: Features { program as? Features ?? Features.ofProgram }
+
+    /// Runs `body` with the handlers that `gaia worker` serves with these settings.
+    package func withHandlers<Value>(
+        _ metrics: MetricsRegistry, _ body: ([JobDefinition], [any Subsystem]) async throws -> Value
+    ) async throws -> Value {
+        let own = NoopParameters.type.subsystem
+        return try await features.factories.served(self, others: [own]).withSubsystems(self, metrics: metrics) {
+            try await body(
+                workerSubsystems.isEmpty || workerSubsystems.contains(own) ? [NoopParameters.definition] : [], $0)
+        }
+    }
+
+    /// A registry that knows the descriptions of the features' metrics.
+    package func metricsRegistry() -> MetricsRegistry {
+        let registry = MetricsRegistry()
+        for (name, help) in features.on.flatMap(\.metrics) { registry.describe(name, help) }
+        return registry
+    }
+}
+
+struct FeatureSettings: SettingGroup {
+    var off: [String] = []
+
+    static let key = "features.off"
+    static let sections = ["features": "What the fleet can do besides running jobs (docs/features.md)."]
+    static let settings: [Setting<FeatureSettings>] = [
+        .value(
+            key, \.off, .list, example: "[one, another]",
+            "The features that the fleet does not have. Use the same list for all processes and commands."
+        ) { SettingDescription.parts(of: $0) }
+    ]
+}

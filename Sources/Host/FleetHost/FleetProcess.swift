@@ -1,0 +1,96 @@
+import CLinux
+import FleetConfiguration
+import FleetHTTP
+import FleetObservability
+import FleetStore
+import Logging
+import ServiceLifecycle
+import Synchronization
+
+/// A worker, a dispatcher or a web server, as a feature sees it.
+package struct FleetProcess: Sendable {
+    /// `worker`, `dispatcher` or `web`, or a kind of process that a feature has.
+    package let kind: String
+    /// Its name in tables and logs.
+    package let name: String
+    package let settings: FleetConfiguration
+    package let store: FleetStore
+    package let start: ProcessStart
+
+    package init(
+        _ kind: String, _ name: String, _ settings: FleetConfiguration, _ store: FleetStore, _ start: ProcessStart
+    ) {
+        (self.kind, self.name, self.settings, self.store, self.start) = (kind, name, settings, store, start)
+    }
+
+    /// What the features run beside it.
+    package func services() throws -> [any Service] {
+        try settings.features.on.flatMap { try $0.services(beside: self) }
+    }
+}
+
+/// Tells features when a process begins to serve.
+package final class ProcessStart: Sendable {
+    private let observers = Mutex<[@Sendable (HTTPAddress?) -> Void]>([])
+
+    package init() {}
+
+    /// Call it before the process runs. `observer` gets the address that the process listens on, if there is one.
+    package func whenReady(_ observer: @escaping @Sendable (HTTPAddress?) -> Void) {
+        observers.withLock { $0.append(observer) }
+    }
+
+    package func ready(on address: HTTPAddress? = nil) {
+        for observer in observers.withLock({ $0 }) { observer(address) }
+    }
+}
+
+/// The process of `gaia up`, as a feature sees it.
+package struct DevelopmentFleet: Sendable {
+    package let settings: FleetConfiguration
+    /// The value of `http.token`, which `gaia up` makes up if it is not set.
+    package let token: BearerToken
+    package let monitor: HealthMonitor
+    package let banner: ReadyBanner
+
+    package init(settings: FleetConfiguration, token: BearerToken, monitor: HealthMonitor, banner: ReadyBanner) {
+        (self.settings, self.token, self.monitor, self.banner) = (settings, token, monitor, banner)
+    }
+}
+
+/// Runs services until SIGTERM or SIGINT, then shuts them down gracefully. A second signal ends the process at once.
+package func serve(_ services: [any Service], logger: Logger) async throws {
+    // Each time a batch allocates a large buffer, glibc consolidates all small free chunks (fastbins). Without fastbins there is
+    // nothing to consolidate, and a no-op job needs 5 % less processor time.
+    mallopt(M_MXFAST, 0)
+    let group = ServiceGroup(
+        configuration: ServiceGroupConfiguration(
+            services: services.map {
+                ServiceGroupConfiguration.ServiceConfiguration(
+                    service: $0, successTerminationBehavior: .gracefullyShutdownGroup,
+                    failureTerminationBehavior: .gracefullyShutdownGroup)
+            } + [.init(service: SecondSignal(logger: logger), successTerminationBehavior: .ignore)],
+            gracefulShutdownSignals: [.sigterm, .sigint], logger: logger.quieter))
+    try await group.run()
+}
+
+extension Logger {
+    /// The lifecycle library logs every step at level info; only its warnings are useful here.
+    fileprivate var quieter: Logger {
+        var logger = self
+        logger.logLevel = max(logger.logLevel, .warning)
+        return logger
+    }
+}
+
+/// Restores the default action of the signals when a shutdown starts, so that the next signal ends the process.
+private struct SecondSignal: Service {
+    let logger: Logger
+
+    func run() async throws {
+        try await gracefulShutdown()
+        logger.info("shutting down; another signal ends the process at once")
+        signal(SIGTERM, SIG_DFL)
+        signal(SIGINT, SIG_DFL)
+    }
+}

@@ -1,0 +1,43 @@
+import ArgumentParser
+import FleetModel
+import Foundation
+
+/// The root command of a program.
+package protocol Program: AsyncParsableCommand {
+    static var features: Features { get }
+}
+
+extension Program {
+    package static func main() async { await Features.$ofProgram.withValue(features) { await runCommand() } }
+
+    private static func runCommand() async {
+        do {
+            var command = try parseAsRoot()
+            let owner = features.all.first { $0.commands.contains { $0.includes(command) } }
+            try await SettingsOptions.$featureOfCommand.withValue(owner?.name) {
+                if var command = command as? any AsyncParsableCommand {
+                    try await command.run()
+                } else {
+                    try command.run()
+                }
+            }
+        } catch {
+            let status = exitCode(for: error)
+            // `--help` and `--version` also end here.
+            if status.isSuccess { exit(withError: error) }
+            // The message quotes arguments, which can contain line breaks and escape codes.
+            let text = CommandLine.arguments.reduce(fullMessage(for: error)) { text, argument in
+                let escaped = PrintableText.escaped(argument)
+                return escaped == argument ? text : text.replacing(argument, with: escaped)
+            }
+            if !text.isEmpty { Terminal.error(PrintableText(lines: text)) }
+            exit(withError: status)
+        }
+    }
+}
+
+extension ParsableCommand {
+    fileprivate static func includes(_ command: any ParsableCommand) -> Bool {
+        type(of: command) == Self.self || configuration.subcommands.contains { $0.includes(command) }
+    }
+}
