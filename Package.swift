@@ -419,7 +419,8 @@ let package = Package(
         lab.library(
             "FleetChaos",
             [
-                "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", "CurlClient", "FleetStack",
+                "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
+                "CurlClient", "FleetStack",
                 "FleetWeb", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 

@@ -85,7 +85,8 @@ package final class Dispatcher: Service {
             group.addTask { try await self.pool.run() }
             do {
                 try await store.awaitReady(
-                    configuration.database, limit: configuration.startWait, logger: logger)
+                    configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
+                    logger: logger)
                 try await store.remember(subsystems: configuration.subsystems)
                 try await FleetBroker.awaitReady(
                     configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),

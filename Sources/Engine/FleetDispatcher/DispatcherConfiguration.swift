@@ -15,6 +15,8 @@ package struct DispatcherConfiguration: Sendable {
     /// Can be used as properties of this type: `configuration.poll`.
     package var settings = DispatcherSettings()
     package var shared = SharedSettings()
+    /// It waits until the database has these.
+    package var schemas: [Schema] = [.engine]
     /// Creates the duties that the leader has besides those of the engine.
     package var duties: @Sendable (DutyContext) throws -> [any Duty] = { _ in [] }
 

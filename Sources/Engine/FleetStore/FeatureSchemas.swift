@@ -1,13 +1,4 @@
 extension Schema {
-    package static let all: [Schema] = [
-        .engine,
-        .web,
-        .pullWorkers,
-        .gateway,
-        .memory,
-        .usability,
-    ]
-
     package static let web = Schema(name: "web", tables: EmbeddedText.web_tables_sql)
 
     package static let pullWorkers = Schema(

@@ -14,7 +14,7 @@ extension FleetStore {
     /// - Returns: the names of the schemas that were applied.
     /// - Throws: ``NotReady`` if the database has other tables than a schema.
     @discardableResult
-    package func migrate(_ schemas: [Schema] = Schema.all, revertsFunctions: Bool = false) async throws -> [String] {
+    package func migrate(_ schemas: [Schema], revertsFunctions: Bool = false) async throws -> [String] {
         let applied: [String] = try await pool.withTransaction { session in
             // Another migration can take longer than the usual limit for locks. The statement's own limit still holds.
             try await session.script("set local lock_timeout = 0; set local client_min_messages = warning")

@@ -1,10 +1,12 @@
 import FleetHost
 import FleetModel
+import FleetStore
 import FleetWeb
 
 /// The service registry, and HAProxy in front of services and jobs.
 package struct GatewayFeature: Feature {
     package let name = "gateway"
+    package let schema: Schema? = .gateway
     package let settings: [any SettingGroup.Type] = [RegistrySettings.self, GatewaySettings.self]
 
     package init() {}

@@ -3,11 +3,13 @@ import CoreMetrics
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// What applications remember about their users.
 package struct MemoryFeature: Feature {
     package let name = "memory"
+    package let schema: Schema? = .memory
     package let settings: [any SettingGroup.Type] = [MemorySettings.self]
     package let subsystems = [
         SubsystemFactory(name: "memory") {

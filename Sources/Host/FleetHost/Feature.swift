@@ -27,6 +27,8 @@ package protocol Feature: Sendable {
     var name: String { get }
     /// The names of the features that it cannot work without. They must come before it in the list.
     var requires: [String] { get }
+    /// Its tables and functions. `gaia migrate` applies them after those of the features before it.
+    var schema: Schema? { get }
     var settings: [any SettingGroup.Type] { get }
     /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
     var commands: [any ParsableCommand.Type] { get }
@@ -52,6 +54,7 @@ package protocol Feature: Sendable {
 
 extension Feature {
     package var requires: [String] { [] }
+    package var schema: Schema? { nil }
     package var settings: [any SettingGroup.Type] { [] }
     package var commands: [any ParsableCommand.Type] { [] }
     package var subsystems: [SubsystemFactory] { [] }

@@ -5,6 +5,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetModel
 import FleetObservability
+import FleetStore
 import FleetWeb
 import Foundation
 
@@ -68,6 +69,9 @@ package struct Features: Sendable {
     }
 
     // MARK: What the features that are on add
+
+    /// What `gaia migrate` applies, in this order.
+    package var schemas: [Schema] { [.engine, .web] + on.compactMap(\.schema) }
 
     /// The subsystems that `gaia worker` can run.
     package var factories: [SubsystemFactory] { (builtIn + on.flatMap(\.subsystems)).sorted { $0.name < $1.name } }

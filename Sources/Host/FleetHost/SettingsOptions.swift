@@ -46,6 +46,7 @@ extension FleetConfiguration {
         let name = name ?? "dispatcher-\(process.hostName)-\(process.processIdentifier)"
         var configuration = DispatcherConfiguration(
             amqp: try amqp(name), database: try database(name), name: name, subsystems: features.subsystems)
+        configuration.schemas = features.schemas
         configuration.duties = features.duties(self)
         configuration.settings = try settings(DispatcherSettings.self)
         configuration.shared = shared

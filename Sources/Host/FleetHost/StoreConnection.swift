@@ -17,7 +17,7 @@ extension FleetConfiguration {
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withStore(applicationName) { store in
-            try await store.requireSchema()
+            try await store.requireSchema(features.schemas)
             return try await body(store)
         }
     }

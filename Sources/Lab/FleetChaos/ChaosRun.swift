@@ -1,5 +1,7 @@
 import AMQPClient
+import AllFeatures
 import FleetBroker
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetStore
@@ -92,7 +94,7 @@ package struct ChaosRun: Sendable {
         let running = Task { try await pool.run() }
         let result: Result<ChaosReport, any Error>
         do {
-            _ = try await FleetStore(pool: pool).migrate()
+            _ = try await FleetStore(pool: pool).migrate(Features.standard.schemas)
             try await observer.install()
             try await FleetBroker.awaitReady(amqp, Observer.topology, limit: ChaosOptions.patience, logger: logger)
             if let cluster = stack.cluster {

@@ -28,7 +28,7 @@ struct MigrateCommand: AsyncParsableCommand {
             let definitions = try await loaded.features.definitions()
             // Reading a large ledger takes longer than the normal statement timeout.
             try await loaded.withStore("gaia migrate", statementTimeout: .zero) { [revertFunctions] store in
-                let schemas = Schema.all
+                let schemas = loaded.features.schemas
                 let isNew = try await store.schemaStatus() == .empty
                 let applied = try await store.migrate(schemas, revertsFunctions: revertFunctions)
                 // Register the types, so that a misspelt one is rejected even before the first worker starts.

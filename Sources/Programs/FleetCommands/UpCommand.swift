@@ -34,7 +34,7 @@ extension FleetConfiguration {
     /// - Parameter introduction: printed when all are ready.
     package func runAll(saying introduction: [PrintableText] = ["In another terminal:"]) async throws {
         let configuration = try dispatcher(name: nil)
-        let steps = try await withStore("gaia up") { try await $0.migrate() }
+        let steps = try await withStore("gaia up") { try await $0.migrate(features.schemas) }
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + introduction,
             last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 4)

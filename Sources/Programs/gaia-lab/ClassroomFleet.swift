@@ -33,7 +33,7 @@ struct ClassroomFleet: Sendable {
             try await withCleanup {
                 try await loaded.withStore("gaia classroom") { store in
                     Progress.shared.show("starting a dispatcher, a worker and gaia web …")
-                    try await store.migrate()
+                    try await store.migrate(Features.ofProgram.schemas)
                     _ = try await store.addAccessToken(
                         teacher, hash: AccessSecret.hash(teacherToken), subsystems: [], role: .teacher)
                     for name in ["dispatcher", "worker"] { try fleet.start(name, name: name) }

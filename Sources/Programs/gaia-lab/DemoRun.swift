@@ -46,7 +46,7 @@ struct DemoRun: Sendable {
         let logger = configuration.logger
         let subsystem = RequestParameters.type.subsystem
         return try await configuration.withStore("gaia demo") { store in
-            try await store.migrate()
+            try await store.migrate(configuration.features.schemas)
             try await FleetBroker.awaitReady(
                 amqp, FleetBroker.topology(subsystems: configuration.features.subsystems), limit: .seconds(30),
                 logger: logger)

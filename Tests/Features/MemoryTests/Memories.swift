@@ -1,4 +1,6 @@
 import APISubsystem
+import AllFeatures
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetStore
@@ -70,7 +72,7 @@ struct Memories: Sendable {
         let server = try await PrivateDatabase.start(.init(directory: directory, prefix: prefix))
         do {
             try await connect(server.url) { pool in
-                try await FleetStore(pool: pool).migrate()
+                try await FleetStore(pool: pool).migrate(Features.standard.schemas)
                 try await pool.script("create extension vector")
                 try await body(pool)
             }

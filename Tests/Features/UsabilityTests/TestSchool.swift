@@ -1,3 +1,5 @@
+import AllFeatures
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -24,7 +26,7 @@ struct TestSchool {
             try await withPool(FleetStore.keyed(try PostgresConfiguration(url: url).patient)) { pool in
                 if storage == .hypertable {
                     try await pool.script("create extension if not exists timescaledb")
-                    try await FleetStore(pool: pool).migrate()
+                    try await FleetStore(pool: pool).migrate(Features.standard.schemas)
                 }
                 let school = TestSchool(store: UsabilityStore(pool: pool))
                 try await school.store.setClass("7b", teacher: "kim")

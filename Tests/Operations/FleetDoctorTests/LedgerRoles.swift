@@ -1,3 +1,5 @@
+import AllFeatures
+import FleetHost
 import FleetStack
 import FleetStore
 import FleetTestKit
@@ -26,7 +28,9 @@ struct LedgerRoles: Sendable {
                 for part in Part.allCases {
                     try await place.stack.administer("alter role \(roles[part]) password '\(roles.password)'")
                 }
-                try await withPool(try roles.database(.owner)) { _ = try await FleetStore(pool: $0).migrate() }
+                try await withPool(try roles.database(.owner)) {
+                    _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
+                }
                 return try await body(roles)
             }
             result = .success(value)

@@ -1,4 +1,6 @@
+import AllFeatures
 import FleetBroker
+import FleetHost
 import FleetStore
 import FleetTestKit
 import PostgresClient
@@ -116,7 +118,7 @@ struct RolesTests {
             try await withPool(try roles.database(.owner)) { pool in
                 try await pool.script(
                     "alter table gaia.job add column more int; alter sequence gaia.lock_number cache 1")
-                #expect(try await FleetStore(pool: pool).migrate() == [])
+                #expect(try await FleetStore(pool: pool).migrate(Features.standard.schemas) == [])
             }
         }
     }

@@ -1,5 +1,7 @@
 import AMQPClient
+import AllFeatures
 import Dispatch
+import FleetHost
 import FleetStack
 import FleetStore
 import Foundation
@@ -83,7 +85,7 @@ package struct TestStack: Sendable {
             try await administration.script("drop database if exists \(name)")
             try await administration.script("create database \(name)")
             try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
-                _ = try await FleetStore(pool: $0).migrate()
+                _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
             }
             return name
         }
