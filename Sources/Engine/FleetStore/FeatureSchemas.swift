@@ -5,6 +5,9 @@ extension Schema {
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
         functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
 
+    package static let sessions = Schema(
+        name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_functions_sql])
+
     package static let gateway = Schema(
         name: "gateway", tables: EmbeddedText.gateway_tables_sql, functions: [EmbeddedText.gateway_functions_sql])
 

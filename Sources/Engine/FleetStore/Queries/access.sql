@@ -8,7 +8,7 @@ on conflict (name) do nothing
 returning id;
 
 -- name: tokenFind
--- A token of pull workers or services. $1 hash
+-- A token of a program. $1 hash
 select id, name, subsystems, worker_name, created_at, role, services from gaia.access_token where hash = $1 and role is null;
 
 -- name: tokenList

@@ -28,7 +28,7 @@ select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as
     w.name as worker, w.state as worker_state,
     (select q.question from gaia.pull_worker q where q.worker = w.id and q.answer is null) as question,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
-    w.mode is not distinct from 'pull' or exists (
+    w.mode is not distinct from 'remote' or exists (
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())
@@ -118,12 +118,12 @@ from gaia.job where subsystem = $1 group by state;
 select subsystem, state, count(*) as jobs from gaia.job group by subsystem, state order by subsystem, state;
 
 -- name: statusWorkers
--- The workers that hold a lease, then those whose lease ended in the last hour: $1 at most. Pull workers come last in both.
+-- The workers that hold a lease, then those whose lease ended in the last hour: $1 at most. Remote workers come last in both.
 select id, name, host, process_id, version, state, subsystems, epoch, mode,
-    -- An intake runs no jobs, and a pull worker does not report how many it runs.
+    -- An intake runs no jobs, and a remote worker does not report how many it runs.
     case mode when 'intake' then 0 else slots end as slots,
     case mode when 'intake' then 0 when 'push' then busy
-        else (select count(*)::int4 from gaia.pull_claim c where c.worker = w.id and c.epoch = w.epoch) end as busy,
+        else (select count(*)::int4 from gaia.remote_claim c where c.worker = w.id and c.epoch = w.epoch) end as busy,
     (select l.status from gaia.live_pull_worker l where l.id = w.id) as pull_status,
     (extract(epoch from lease_until - now()) * 1000)::int8 as lease_ms,
     (extract(epoch from lease_until - renewed_at) * 1000)::int8 as lease_whole_ms,
@@ -133,7 +133,7 @@ select id, name, host, process_id, version, state, subsystems, epoch, mode,
     case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker w
 where state <> 'gone' or gone_at > now() - interval '1 hour'
-order by state = 'gone', mode = 'pull', id
+order by state = 'gone', mode = 'remote', id
 limit $1;
 
 -- name: statusLeader
@@ -174,8 +174,8 @@ select
         as waiting_jobs,
     (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked') b)::int8 as blocked_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
-    (select count(*) from gaia.worker where state <> 'gone' and mode = 'pull')::int8 as pull_workers,
-    (select count(*) from gaia.worker where state <> 'gone' and mode <> 'pull' and lease_until < now())::int8 as workers_late,
+    (select count(*) from gaia.worker where state <> 'gone' and mode = 'remote')::int8 as pull_workers,
+    (select count(*) from gaia.worker where state <> 'gone' and mode <> 'remote' and lease_until < now())::int8 as workers_late,
     (select count(*) from gaia.offer)::int8 as offers,
     coalesce((select extract(epoch from now() - min(since)) from gaia.offer_head), 0)::float8 as offer_seconds,
     coalesce((select extract(epoch from now() - min(s.since)) from gaia.stuck_bucket s

@@ -65,7 +65,7 @@ select
     (select c.name from gaia.cron c where split_part(c.type, '.', 1) = $1 order by c.name limit 1) as schedule,
     coalesce(
         (select a.key from gaia.scheduled_job a where a.subsystem = $1 order by a.key limit 1),
-        (select o.key from gaia.offer o where o.subsystem = $1 order by o.key limit 1),
+        (select o.key from gaia.backlog o where o.subsystem = $1 order by o.key limit 1),
         (select d.key from gaia.open_dependency d where d.subsystem = $1 order by d.key limit 1)) as job;
 
 -- name: forgetTypes
@@ -73,8 +73,8 @@ select
 -- $1 name
 with subsystems as (
     delete from gaia.subsystem where name = $1 returning 1
-), pulled as (
-    delete from gaia.pull_subsystem where name = $1
+), remote as (
+    delete from gaia.remote_subsystem where name = $1
 ), types as (
     delete from gaia.job_type where name = $1 or split_part(name, '.', 1) = $1 returning 1
 )

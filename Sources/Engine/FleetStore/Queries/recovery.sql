@@ -32,7 +32,7 @@ with judged as materialized (
     cross join lateral (
         select count(*) filter (where w.state <> 'gone') as silent, count(*) filter (where w.state = 'gone') as ended
         from gaia.worker w
-        where w.mode <> 'pull' and q.subsystem = any (w.subsystems) and (w.reported_at between q.passed_at and now()) is not true
+        where w.mode <> 'remote' and q.subsystem = any (w.subsystems) and (w.reported_at between q.passed_at and now()) is not true
           and (w.state <> 'gone' or w.gone_at >= q.passed_at)
     ) s
     where q.passed_until > coalesce(q.checked_until, '-infinity') and q.passed_at <= now()
@@ -75,9 +75,9 @@ with judged as materialized (
         select * from judged n
         where verdict in ('lost', 'new', 'recheck')
           -- These jobs need no message.
-          and not exists (select from gaia.offer o where o.subsystem = n.subsystem and o.key = n.key)
+          and not exists (select from gaia.backlog o where o.subsystem = n.subsystem and o.key = n.key)
           and not exists (select from gaia.scheduled_job a where a.subsystem = n.subsystem and a.key = n.key)
-          and not exists (select from gaia.pull_claim c where c.subsystem = n.subsystem and c.key = n.key)
+          and not exists (select from gaia.remote_claim c where c.subsystem = n.subsystem and c.key = n.key)
         offset 0
     ) n
     cross join lateral (
@@ -186,8 +186,8 @@ from (
     select subsystem, key from gaia.job j
     where subsystem = $1 and key = $2 and finished_at is null and (not_before is null or not_before <= now())
       and not (state = 'running' and gaia.lock_lives(worker, epoch, null))
-      and not exists (select from gaia.offer o where o.subsystem = $1 and o.key = $2)
-      and not exists (select from gaia.pull_claim c where c.subsystem = $1 and c.key = $2)
+      and not exists (select from gaia.backlog o where o.subsystem = $1 and o.key = $2)
+      and not exists (select from gaia.remote_claim c where c.subsystem = $1 and c.key = $2)
     for no key update
 ) j;
 

@@ -52,16 +52,16 @@ select pg_try_advisory_lock($1::int4, $2::int4) as held;
 -- name: workerLiveness
 -- For each worker: when it last renewed its lease, and whether it holds its liveness lock. A restart of the server or a failover
 -- releases all these locks while the workers live on. So a lock counts as held until its worker has renewed the lease with this
--- server. If the server seems to have started in the future, its clock was set back. A pull worker has no such lock: only its
+-- server. If the server seems to have started in the future, its clock was set back. A remote worker has no such lock: only its
 -- lease counts.
 -- $1 lock class
 select w.id, w.epoch, w.name, w.renewed_at,
-    w.mode = 'pull' or w.renewed_at <= server.began and server.began <= now() or exists (
+    w.mode = 'remote' or w.renewed_at <= server.began and server.began <= now() or exists (
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())
           and l.classid::bigint = $1::bigint and l.objid::bigint = w.id % 4294967296) as held,
-    (extract(epoch from w.lease_until - w.renewed_at) * 1000)::int8 as lease_ms, w.mode = 'pull' as is_pull
+    (extract(epoch from w.lease_until - w.renewed_at) * 1000)::int8 as lease_ms, w.mode = 'remote' as is_remote
 from gaia.worker w, (select greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) as began) server
 where w.state <> 'gone'
 order by w.id;
@@ -74,7 +74,7 @@ set epoch = w.epoch + 1, state = 'gone', gone_at = now(), busy = 0
 where w.id = $1 and w.epoch = $2 and w.state <> 'gone'
   and exists (select from gaia.leader where term = $4)
   and (w.renewed_at = $5
-    or w.mode <> 'pull' and not exists (
+    or w.mode <> 'remote' and not exists (
         select from pg_locks l
         where l.locktype = 'advisory' and l.granted and l.objsubid = 2
           and l.database = (select oid from pg_database where datname = current_database())

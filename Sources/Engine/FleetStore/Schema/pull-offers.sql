@@ -82,32 +82,6 @@ where not exists (
     select from gaia.live_pull_worker w
     where w.status <> 'draining' and h.subsystem = any (w.subsystems) and w.capabilities @> h.capabilities);
 
--- How far each task is. A task is stuck if it cannot go on without a person.
-create or replace view gaia.task_stage as
-select t.key, t.lesson, t.title, t.priority, j.finished_at is not null as has_ended,
-    exists (select from gaia.cancellation c where c.subsystem = 'session' and c.key = t.key) as is_cancelling,
-    case when j.state = 'succeeded' then 'done'
-        when j.state = 'discarded' then 'failed'
-        when j.state = 'cancelled' then 'cancelled'
-        when s.reason is not null then 'stuck'
-        when j.state = 'running' then 'running'
-        else 'waiting' end as stage,
-    coalesce(s.reason, case when j.state = 'running' then (select w.name from gaia.worker w where w.id = j.worker)
-        else j.errors -> -1 ->> 'message' end, '') as detail
-from gaia.task t
-join gaia.job j on j.subsystem = 'session' and j.key = t.key
-cross join lateral (
-    select case j.state
-        when 'indeterminate' then 'it may have taken effect; decide with: gaia job resolve'
-        when 'running' then (
-            select format('%s waits for a person', w.name) from gaia.live_pull_worker w
-            where w.id = j.worker and w.status = 'waiting')
-        when 'queued' then (select jsonb_object_agg(b.bucket, b.reason) from gaia.stuck_bucket b)
-            ->> (select o.bucket from gaia.offer o where o.subsystem = 'session' and o.key = t.key)
-        end as reason
-    offset 0
-) s;
-
 revoke execute on function gaia.check_worker_mode, gaia.delete_task from public;
 
 -- How jobs get into gaia.offer: from the broker, and back from a pull worker. The caller of each function but the last must have
@@ -232,10 +206,6 @@ begin
     end if;
     if stored.state = 'running' then
         perform gaia.rescue_job(stored);
-    elsif stored.claimed_at is null and exists (select from gaia.lesson l where l.name = task ->> 'lesson' and l.closed)
-        and not exists (select from gaia.offer o where o.subsystem = subsystem and o.key = key) then
-        perform gaia.discard_queued(subsystem, key, 'lesson.closed',
-            format('the lesson ''%s'' is closed; ''gaia lesson create'' opens it again', task ->> 'lesson'));
     else
         perform gaia.put_offer(subsystem, key);
     end if;

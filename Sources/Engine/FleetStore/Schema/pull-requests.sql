@@ -43,7 +43,7 @@ begin
     end if;
     -- One registration of a name at a time.
     perform pg_advisory_xact_lock(x'47414950'::integer, hashtext(wanted.name));
-    select * into me from gaia.worker where name = wanted.name and mode = 'pull' and state <> 'gone' for no key update;
+    select * into me from gaia.worker where name = wanted.name and mode = 'remote' and state <> 'gone' for no key update;
     if found and (me.host <> wanted.host
         or not exists (select from gaia.pull_worker where worker = me.id and access_token = the_access_token)) then
         raise exception 'the name ''%'' is in use %; choose another name, or wait until its lease has ended', me.name,
@@ -61,7 +61,7 @@ begin
     end if;
     if me.id is null then
         insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode)
-        values (wanted.name, wanted.host, 0, the_version, wanted.subsystems, wanted.slots, now() + lease, 'pull')
+        values (wanted.name, wanted.host, 0, the_version, wanted.subsystems, wanted.slots, now() + lease, 'remote')
         returning * into me;
     else
         update gaia.worker set subsystems = wanted.subsystems, slots = wanted.slots, lease_until = now() + lease, renewed_at = now()

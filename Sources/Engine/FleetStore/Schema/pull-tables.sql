@@ -1,4 +1,5 @@
--- Pull workers: workers that claim jobs over HTTP. Sessions are pull workers of the subsystem 'session'.
+-- Pull workers: workers that claim jobs over HTTP. Sessions are pull workers of the subsystem 'session'. The tables
+-- gaia.preference and gaia.task are here, because a claim reads them to choose a job.
 --
 --   broker ─▶ gaia.offer ─claim─▶ gaia.pull_claim ─complete─▶ gaia.scheduled_job ('answer') ─▶ the leader publishes the result
 --
@@ -11,8 +12,7 @@ create table gaia.pull_subsystem (
     -- How long a claim lasts without progress.
     claim_limit_ms bigint not null check (claim_limit_ms > 0),
     repeatable boolean not null
-);
-insert into gaia.pull_subsystem values ('session', 3, 600000, true);
+) inherits (gaia.remote_subsystem);
 
 -- What a pull worker has in addition to its row in gaia.worker.
 create table gaia.pull_worker (
@@ -29,7 +29,7 @@ create table gaia.pull_worker (
     question text,
     answer text
 ) with (fillfactor = 50);
-create unique index worker_pull_name on gaia.worker (name) where mode = 'pull' and state <> 'gone';
+create unique index worker_pull_name on gaia.worker (name) where mode = 'remote' and state <> 'gone';
 
 -- The lessons that a session prefers: its own, which has no hours, and others at certain hours of the day.
 create table gaia.preference (
@@ -41,13 +41,6 @@ create table gaia.preference (
 );
 create index preference_lesson on gaia.preference (lesson);
 create index preference_worker on gaia.preference (worker);
-
--- A lesson groups tasks. It needs a row only to have a title or to be closed.
-create table gaia.lesson (
-    name text primary key,
-    title text not null default '',
-    closed boolean not null default false
-);
 
 -- What decides who gets a job of the subsystem 'session'. The row is deleted with its job.
 create table gaia.task (
@@ -85,7 +78,7 @@ create table gaia.offer (
     since timestamptz not null,
     offered_at timestamptz not null default now(),
     primary key (subsystem, key)
-) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+) inherits (gaia.backlog) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index offer_bucket on gaia.offer (bucket, since);
 
 -- Jobs that pull workers run. They have no unacknowledged message, so the leader finds them here when their worker dies.
@@ -107,7 +100,7 @@ create table gaia.pull_claim (
     limit_ms bigint not null,
     deadline_ms bigint,
     primary key (subsystem, key)
-) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+) inherits (gaia.remote_claim) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index pull_claim_worker on gaia.pull_claim (worker);
 create index pull_claim_paths on gaia.pull_claim using gin (paths, prefixes) with (fastupdate = off);
 
@@ -122,5 +115,5 @@ create table gaia.pull_receipt (
     state text not null,
     at timestamptz not null default now(),
     primary key (key, subsystem, token, worker, epoch)
-);
+) inherits (gaia.remote_receipt);
 create index pull_receipt_age on gaia.pull_receipt (at);

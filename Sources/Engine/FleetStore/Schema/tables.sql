@@ -49,8 +49,9 @@ create table gaia.worker (
     -- The broker may have lost messages that the worker had received. If it dies before this time, its last results are published
     -- again. '-infinity' when that is done.
     doubted_until timestamptz,
-    -- 'push': gets its jobs from the broker. 'pull': claims them over HTTP. 'intake': moves jobs from the broker to the ledger.
-    mode text not null default 'push' check (mode in ('push', 'pull', 'intake')),
+    -- 'push': gets its jobs from the broker. 'remote': has only a lease, and no connection to the broker or the database.
+    -- 'intake': moves jobs from the broker to gaia.backlog.
+    mode text not null default 'push' check (mode in ('push', 'remote', 'intake')),
     -- The setting worker.release.
     release text,
     -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers differ, and
@@ -505,3 +506,25 @@ create table gaia.dead_letter (
     dropped_at timestamptz,
     primary key (subsystem, key)
 );
+
+-- Remote workers. The engine adds no rows to the next four tables. The feature that serves them has one table that inherits from each,
+-- with the same key. Through them the engine sees which jobs need no message.
+
+-- The subsystems that remote workers serve.
+create table gaia.remote_subsystem (name text primary key);
+
+-- Queued jobs that wait in the ledger. Their messages were acknowledged.
+create table gaia.backlog (subsystem text, key text, primary key (subsystem, key));
+
+-- Jobs that remote workers run.
+create table gaia.remote_claim (
+    subsystem text,
+    key text,
+    worker bigint not null,
+    epoch integer not null,
+    primary key (subsystem, key)
+);
+create index remote_claim_worker on gaia.remote_claim (worker);
+
+-- Attempts of remote workers that have ended. Their events were published then.
+create table gaia.remote_receipt (subsystem text, key text, token bigint, primary key (key, subsystem, token));
