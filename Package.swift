@@ -129,9 +129,12 @@ let featureTargets: [Target] = [
 
     features.library("LiveFeature", feature),
 
-    features.library("PullWorkersFeature", feature),
+    features.library("PullWorkersFeature", feature, texts: ["Schema"]),
 
-    features.library("SessionsFeature", feature + ["PullWorkersFeature"]),
+    features.library(
+        "SessionsFeature",
+        feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "NetworkClient"],
+        texts: ["Schema"]),
 
     features.library(
         "GatewayFeature",

@@ -153,7 +153,6 @@ package final class Dispatcher: Service {
                     store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
                     record: record,
                     logger: logger),
-                PullDuty(store: store, publisher: publisher, record: record, logger: logger),
                 ReplayDuty(store: store),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),

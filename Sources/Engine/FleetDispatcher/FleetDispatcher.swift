@@ -13,7 +13,7 @@
 ///                                ├─ CronDuty       a schedule's tick ──▶ a scheduled job
 ///                                ├─ ReleaseDuty    job of a paused type ──▶ due when the type is resumed
 ///                                ├─ CancelDuty     paused job that was cancelled ──▶ ended
-///                                ├─ ResultDuty     job that the ledger or a pull worker ended ──▶ gaia.results, reply_to, gaia.events
+///                                ├─ ResultDuty     job that the ledger or a remote worker ended ▶ gaia.results, reply_to, gaia.events
 ///                                ├─ WorkflowDuty   job whose upstream jobs have ended ──▶ due, blocked or cancelled
 ///                                ├─ RetainDuty     finished long ago ──▶ deleted, some pages of the table at a time
 ///                                └─ MeasureDuty    the state of the fleet ──▶ metrics

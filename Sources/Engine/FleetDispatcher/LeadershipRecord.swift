@@ -11,8 +11,8 @@ package final class LeadershipRecord: Sendable {
         case republished
         case released, removed, rescued, scheduled, staged
         case workersEnded = "workers-ended"
-        /// Counted apart, because sessions often end without leaving. That must not raise an alert.
-        case pullWorkersEnded = "pull-workers-ended"
+        /// Counted apart, because remote workers often end without leaving. That must not raise an alert.
+        case remoteWorkersEnded = "remote-workers-ended"
     }
 
     struct Duty: Sendable {
@@ -25,7 +25,8 @@ package final class LeadershipRecord: Sendable {
         var since = ContinuousClock.now
         var terms = 0
         var duties: [String: Duty] = [:]
-        var fleet: FleetState?
+        /// The gauges of the whole fleet, by the duty that measures them.
+        var fleet: [String: [MetricSample]] = [:]
     }
 
     /// If a duty has had no successful round for this long, the health check warns. The pause between rounds can be a minute.
@@ -57,12 +58,12 @@ package final class LeadershipRecord: Sendable {
 
     func begin(_ term: Int64) {
         state.withLock { state in
-            (state.term, state.since, state.duties, state.fleet) = (term, .now, [:], nil)
+            (state.term, state.since, state.duties, state.fleet) = (term, .now, [:], [:])
             state.terms += 1
         }
     }
 
-    func end() { state.withLock { ($0.term, $0.since, $0.fleet) = (nil, .now, nil) } }
+    func end() { state.withLock { ($0.term, $0.since, $0.fleet) = (nil, .now, [:]) } }
 
     func done(_ duty: String, _ duration: Duration) {
         state.withLock { $0.duties[duty] = Duty(lastSuccess: .now) }
@@ -79,7 +80,13 @@ package final class LeadershipRecord: Sendable {
 
     func countSkippedTicks(_ reason: SkippedTick.Reason, _ count: Int) { skippedTicks[reason]?.increment(by: count) }
 
-    func measured(_ fleet: FleetState) { state.withLock { $0.fleet = $0.term == nil ? nil : fleet } }
+    /// Reports these gauges as `gaia_fleet_NAME`, until the duty measures again or the term ends.
+    package func measured(by duty: String, _ gauges: [(name: String, help: String, value: Double)]) {
+        let samples = gauges.map { name, help, value in
+            MetricSample("gaia_fleet_\(name)", .gauge, help: "\(help) Only the leader reports it.", value: value)
+        }
+        state.withLock { if $0.term != nil { $0.fleet[duty] = samples } }
+    }
 
     private func meter(_ duty: String) -> (time: CoreMetrics.Timer, failures: Counter) {
         meters.withLock { meters in
@@ -134,11 +141,10 @@ package final class LeadershipRecord: Sendable {
                 help: "Time since the last successful round of a duty. Only the leader reports it.",
                 [("duty", name)], value: (.now - (duty.lastSuccess ?? state.since)) / .seconds(1))
         }
-        if let fleet = state.fleet { samples += Self.samples(fleet) }
-        return samples
+        return samples + state.fleet.sorted { $0.key < $1.key }.flatMap(\.value)
     }
 
-    private static func samples(_ fleet: FleetState) -> [MetricSample] {
+    static func gauges(_ fleet: FleetState) -> [(name: String, help: String, value: Double)] {
         [
             (
                 "scheduled_jobs", "Scheduled jobs: delayed jobs, retries, and jobs to publish again.",
@@ -153,15 +159,8 @@ package final class LeadershipRecord: Sendable {
                 "dead_jobs", "Discarded and indeterminate jobs that are kept for an operator.",
                 Double(fleet.discardedJobs)
             ),
-            ("workers", "Workers that are running, including pull workers.", Double(fleet.workers)),
-            ("workers_late", "Workers whose lease has expired, except pull workers.", Double(fleet.workersLate)),
-            ("pull_workers", "Pull workers and sessions that have a lease.", Double(fleet.pullWorkers)),
-            ("offers", "Jobs that wait for a pull worker.", Double(fleet.offers)),
-            ("offer_seconds", "Age of the oldest job that waits for a pull worker.", fleet.offerSeconds),
-            (
-                "stuck_offer_seconds", "Age of the oldest job that no live pull worker can take.",
-                fleet.stuckOfferSeconds
-            ),
+            ("workers", "Workers that are running, including remote workers.", Double(fleet.workers)),
+            ("workers_late", "Workers whose lease has expired, except remote workers.", Double(fleet.workersLate)),
             ("schedules", "Schedules that are not paused.", Double(fleet.schedules)),
             ("schedule_late_seconds", "Delay of the schedule that is furthest behind.", fleet.scheduleLateSeconds),
             (
@@ -184,8 +183,6 @@ package final class LeadershipRecord: Sendable {
                 Double(fleet.timelineChanges)
             ),
             ("ledger_bytes", "Size of the job table with its indexes.", Double(fleet.ledgerBytes)),
-        ].map { name, help, value in
-            MetricSample("gaia_fleet_\(name)", .gauge, help: "\(help) Only the leader reports it.", value: value)
-        }
+        ]
     }
 }

@@ -12,7 +12,7 @@ struct MeasureDuty: Duty {
     var name: String { "measure" }
 
     func round(term: Int64) async throws -> Duration {
-        record.measured(try await store.fleetState())
+        record.measured(by: name, LeadershipRecord.gauges(try await store.fleetState()))
         return Self.interval
     }
 }

@@ -55,7 +55,7 @@ final class RescueDuty: Duty {
                 logger.error("the epoch of worker \(worker.name) cannot be ended: \(error)")
                 continue
             }
-            record.count(worker.isPull ? .pullWorkersEnded : .workersEnded, 1)
+            record.count(worker.isRemote ? .remoteWorkersEnded : .workersEnded, 1)
             let reason = isSilent ? "its lease expired" : "its process ended"
             logger.notice("worker \(worker.name) is gone, \(reason): ending its epoch \(worker.owner.epoch)")
         }

@@ -5,7 +5,7 @@ import FleetStore
 import Logging
 
 /// Publishes the stored results that no worker publishes: of jobs that were cancelled or resolved while no worker had them, and of
-/// the jobs of pull workers. They do not pass through a job queue, so neither a pause nor a backlog delays them.
+/// the jobs of remote workers. They do not pass through a job queue, so neither a pause nor a backlog delays them.
 struct ResultDuty: Duty {
     let store: FleetStore
     let publisher: AMQPPublisher

@@ -1,13 +1,6 @@
 extension Schema {
     package static let web = Schema(name: "web", tables: EmbeddedText.web_tables_sql)
 
-    package static let pullWorkers = Schema(
-        name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
-        functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
-
-    package static let sessions = Schema(
-        name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_functions_sql])
-
     package static let gateway = Schema(
         name: "gateway", tables: EmbeddedText.gateway_tables_sql, functions: [EmbeddedText.gateway_functions_sql])
 

@@ -12,13 +12,9 @@ package struct FleetState: Sendable, Equatable {
     package let discardedJobs: Int
     /// Jobs that wait for other jobs, and how many of them are blocked.
     package let waitingJobs, blockedJobs: Int
-    /// Live workers, including pull workers, and how many processes of the fleet are late to renew their lease.
+    /// Live workers, including remote workers, and how many processes of the fleet are late to renew their lease.
     package let workers: Int
     package let workersLate: Int
-    package let pullWorkers: Int
-    /// Jobs that wait for a pull worker, the age of the oldest, and the age of the oldest that no live worker can take.
-    package let offers: Int
-    package let offerSeconds, stuckOfferSeconds: Double
     package let schedules: Int
     /// How long the most overdue schedule has been due.
     package let scheduleLateSeconds: Double
@@ -47,8 +43,6 @@ extension FleetStore {
             discardedJobs: try number("discarded_jobs"),
             waitingJobs: try number("waiting_jobs"), blockedJobs: try number("blocked_jobs"),
             workers: try number("workers"), workersLate: try number("workers_late"),
-            pullWorkers: try number("pull_workers"), offers: try number("offers"),
-            offerSeconds: try row.get("offer_seconds"), stuckOfferSeconds: try row.get("stuck_offer_seconds"),
             schedules: try number("schedules"), scheduleLateSeconds: try row.get("schedule_late_seconds"),
             schedulesSkipping: try number("schedules_skipping"),
             sessions: try number("sessions"), sessionsMax: try number("sessions_max"),

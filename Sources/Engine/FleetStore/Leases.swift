@@ -39,7 +39,7 @@ package enum WorkerMode: String, Sendable, Codable {
     /// The broker delivers them.
     case push
     /// It claims them over HTTP.
-    case pull
+    case pull = "remote"
     /// It runs none. It is the part of `gaia web` that moves jobs from the broker to `gaia.offer`, and publishes their results.
     case intake
 }
@@ -134,14 +134,14 @@ package struct WorkerLiveness: Sendable, Hashable {
     package let isHeld: Bool
     /// The length of its lease.
     package let lease: Duration
-    package let isPull: Bool
+    package let isRemote: Bool
 
     package init(
         owner: WorkerEpoch, name: String, renewedAt: PostgresTimestamp, isHeld: Bool, lease: Duration,
-        isPull: Bool = false
+        isRemote: Bool = false
     ) {
         (self.owner, self.name, self.renewedAt, self.isHeld, self.lease) = (owner, name, renewedAt, isHeld, lease)
-        self.isPull = isPull
+        self.isRemote = isRemote
     }
 }
 
@@ -209,7 +209,7 @@ extension FleetStore {
             WorkerLiveness(
                 owner: WorkerEpoch(worker: try row.get(0), epoch: try row.get(1)), name: try row.get(2),
                 renewedAt: try row.get(3), isHeld: try row.get(4), lease: .milliseconds(try row.get(5, as: Int64.self)),
-                isPull: try row.get(6))
+                isRemote: try row.get(6))
         }
     }
 

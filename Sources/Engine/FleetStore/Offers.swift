@@ -61,6 +61,12 @@ extension FleetStore {
         }
     }
 
+    /// Live pull workers, offers, the age of the oldest offer, and the age of the oldest that no live worker can take.
+    package func pullState() async throws -> (workers: Int, offers: Int, offerSeconds: Double, stuckSeconds: Double) {
+        let row = try await pool.execute(SQL.pullState).only()
+        return try (row.get(0), row.get(1), row.get(2), row.get(3))
+    }
+
     /// Sends offers back to the broker if Swift workers serve their subsystem now.
     ///
     /// - Returns: how many.

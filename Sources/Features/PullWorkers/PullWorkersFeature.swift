@@ -1,3 +1,6 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStore
@@ -6,8 +9,13 @@ import FleetWeb
 /// Workers in any language, which claim jobs over HTTP.
 package struct PullWorkersFeature: Feature {
     package let name = "pull-workers"
-    package let schema: Schema? = .pullWorkers
+    package let schema: Schema? = Schema(
+        name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
+        functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
+    package let commands: [any ParsableCommand.Type] = [SubsystemCommand.self]
 
     package init() {}
+
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }
 }

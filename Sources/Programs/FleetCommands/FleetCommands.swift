@@ -15,7 +15,7 @@ package enum FleetCommands {
         EnqueueCommand.self,
         JobCommand.self,
         DeadCommand.self, PauseCommand.self, ResumeCommand.self, CronCommand.self, LockCommand.self, LimitCommand.self,
-        SubsystemCommand.self, TokenCommand.self, SessionCommand.self, LessonCommand.self, MCPCommand.self,
+        TokenCommand.self,
         MemoryCommand.self, UsabilityCommand.self, ServiceCommand.self, RouteCommand.self, KeyCommand.self,
     ]
     private static let last: [any ParsableCommand.Type] = [

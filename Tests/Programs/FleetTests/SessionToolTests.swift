@@ -64,9 +64,9 @@ struct SessionToolTests {
                 try await $0.script("update gaia.offer set since = now() - interval '1 hour'")
             }
             try await ada.send("renew", #", "question": "Which branch?""#)
-            let state = try await pull.store.fleetState()
-            #expect(state.workers == 1 && state.pullWorkers == 1 && state.offers == 2)
-            #expect(state.stuckOfferSeconds >= 3_600)
+            #expect(try await pull.store.fleetState().workers == 1)
+            let state = try await pull.store.pullState()
+            #expect(state.workers == 1 && state.offers == 2 && state.stuckSeconds >= 3_600)
 
             _ = try await pull.web.servers[0].process.stop(grace: testTimeout)
             try await pull.enqueue("unseen")

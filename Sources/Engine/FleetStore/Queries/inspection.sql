@@ -174,12 +174,7 @@ select
         as waiting_jobs,
     (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked') b)::int8 as blocked_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake')::int8 as workers,
-    (select count(*) from gaia.worker where state <> 'gone' and mode = 'remote')::int8 as pull_workers,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'remote' and lease_until < now())::int8 as workers_late,
-    (select count(*) from gaia.offer)::int8 as offers,
-    coalesce((select extract(epoch from now() - min(since)) from gaia.offer_head), 0)::float8 as offer_seconds,
-    coalesce((select extract(epoch from now() - min(s.since)) from gaia.stuck_bucket s
-        where not exists (select from gaia.pause p where p.scope in ('*', s.subsystem))), 0)::float8 as stuck_offer_seconds,
     (select count(*) from gaia.cron where not paused)::int8 as schedules,
     coalesce((select max(late_seconds) from gaia.cron_status), 0)::float8 as schedule_late_seconds,
     (select count(*) from gaia.cron_status where is_skipping or is_behind or fault is not null)::int8 as schedules_skipping,

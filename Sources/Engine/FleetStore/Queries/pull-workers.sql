@@ -94,6 +94,15 @@ from gaia.pull_subsystem p
 left join (select subsystem, min(since) as since from gaia.offer_head group by subsystem) h on h.subsystem = p.name
 order by p.name;
 
+-- name: pullState
+-- The jobs and workers of all pull subsystems, for metrics.
+select
+    (select count(*) from gaia.worker where state <> 'gone' and mode = 'remote')::int8 as workers,
+    (select count(*) from gaia.offer)::int8 as offers,
+    coalesce((select extract(epoch from now() - min(since)) from gaia.offer_head), 0)::float8 as offer_seconds,
+    coalesce((select extract(epoch from now() - min(s.since)) from gaia.stuck_bucket s
+        where not exists (select from gaia.pause p where p.scope in ('*', s.subsystem))), 0)::float8 as stuck_offer_seconds;
+
 -- name: pullCheck
 -- Fails unless the access token owns the worker and the epoch has not ended.
 -- $1 access token, $2 worker, $3 epoch, or null for any

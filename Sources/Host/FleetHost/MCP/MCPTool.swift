@@ -2,13 +2,13 @@ import FleetModel
 
 /// A tool that the model can call.
 package struct MCPTool: Sendable {
-    let name: String
+    package let name: String
     /// Tells the model when and how to use it.
-    let description: String
-    let parameters: [String: JSONSchema]
-    let required: [String]
+    package let description: String
+    package let parameters: [String: JSONSchema]
+    package let required: [String]
     /// Returns the text for the model. The required arguments are present, and there are no unknown ones.
-    let run: @Sendable (Arguments) async throws -> String
+    package let run: @Sendable (Arguments) async throws -> String
 
     package init(
         name: String, description: String, parameters: [String: JSONSchema] = [:], required: [String] = [],

@@ -94,7 +94,7 @@ class Link:
 
 async def memories():
     other = (await gaia("token", "add", "other", "--subsystem", "session")).strip()
-    async with session() as a, session() as b, session("--memory", "x") as c, session(GAIA_PULL_TOKEN=other) as d:
+    async with session() as a, session() as b, session("--project", "x") as c, session(GAIA_PULL_TOKEN=other) as d:
         await a("remember", "Saved as memory 1", content="The tests need make check")
         await b("remember", "Already saved as memory 1", content="The tests need make check")
         await b("recall", "make check", query="How do I run a test?")

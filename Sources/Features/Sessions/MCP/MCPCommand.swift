@@ -16,7 +16,8 @@ import ServiceLifecycle
 struct MCPCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "mcp",
-        abstract: "Let an AI coding tool take tasks and use memories, through the Model Context Protocol.",
+        abstract:
+            "Let an AI coding tool take tasks and use the fleet's other tools, through the Model Context Protocol.",
         discussion: """
             Your coding tool starts this command, and talks to it on standard input and output. It needs only pull.url \
             (GAIA_PULL_URL), and pull.token (GAIA_PULL_TOKEN) or pull.token_file. See docs/mcp.md.
@@ -40,9 +41,9 @@ struct MCPCommand: AsyncParsableCommand {
     var zone = "UTC"
     @Option(
         name: .long,
-        help: ArgumentHelp("Sessions with the same token and this name share memories.", valueName: "name"),
+        help: ArgumentHelp("Sessions with the same token and project share what their tools store.", valueName: "name"),
         transform: shortName)
-    var memory = "project"
+    var project = "project"
 
     /// How long to repeat a request before a tool reports an error.
     private static let patience: Duration = .seconds(3)
@@ -66,10 +67,16 @@ struct MCPCommand: AsyncParsableCommand {
             let curl = CurlMulti()
             let client = PullClient(urls: [pull.url], token: token, curl: curl, patience: Self.patience)
             let session = CodingSession(profile, kind: kind, client: client, logger: loaded.logger)
-            let memory = MemoryTools(client: client, user: memory, session: profile.name)
+            let context = MCPContext(client: profile.name, project: project) { method, path, body in
+                do { return try await client.send(path, body, method: method) } catch is CurlError {
+                    throw MCPTool.Failure(
+                        "The fleet is not available. Go on with your work, and repeat this call later.")
+                }
+            }
+            let others = loaded.features.on.compactMap { $0.tools(context) }
             do {
                 try await serve(
-                    [MCPService(session: session, memory: memory, logger: loaded.logger)], logger: loaded.logger)
+                    [MCPService(session: session, others: others, logger: loaded.logger)], logger: loaded.logger)
             } catch {
                 await curl.close()
                 throw error
@@ -88,14 +95,15 @@ private func parseHours(_ text: String) throws -> PullProfile.Hours {
 /// Serves the client until it closes a stream or the process gets a signal. Then the session leaves.
 private struct MCPService: Service {
     let session: CodingSession
-    let memory: MemoryTools
+    /// The tools of other features.
+    let others: [MCPToolSet]
     let logger: Logger
 
     func run() async {
         let server = MCPServer(
             streams: StandardStreams(logger: logger),
-            instructions: CodingSession.instructions + " " + MemoryTools.instructions,
-            tools: session.tools + memory.tools
+            instructions: ([CodingSession.instructions] + others.map(\.instructions)).joined(separator: " "),
+            tools: session.tools + others.flatMap(\.tools)
         ) { await session.start(clientName: $0) }
         await withTaskGroup(of: Void.self) { group in
             group.addTask { await server.run() }

@@ -1,12 +1,13 @@
 import AMQPClient
 import FleetBroker
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import Logging
 import Synchronization
 
 /// Looks after the jobs of pull workers: offers those of dead workers again, ends claims without progress, reports jobs that
-/// nobody can take, and deletes old rows.
+/// nobody can take, measures, and deletes old rows.
 final class PullDuty: Duty {
     private struct State {
         var watch = ClaimWatch()
@@ -27,8 +28,8 @@ final class PullDuty: Duty {
     /// The most offers that go back to the broker in one round.
     static let batchMax = 1_000
 
-    init(store: FleetStore, publisher: AMQPPublisher, record: LeadershipRecord, logger: Logger) {
-        (self.store, self.publisher, self.record, self.logger) = (store, publisher, record, logger)
+    init(_ context: DutyContext) {
+        (store, publisher, record, logger) = (context.store, context.publisher, context.record, context.logger)
     }
 
     var name: String { "pull" }
@@ -41,6 +42,7 @@ final class PullDuty: Duty {
         let returned = try await store.returnOffers(term: term, atMost: Self.batchMax)
         if state.withLock({ $0.tidyAt <= .now }) {
             state.withLock { $0.tidyAt = .now + Self.tidyInterval }
+            try await measure()
             try await store.tidyClaims(term: term)
             try await reportStuckOffers()
         }
@@ -70,6 +72,18 @@ final class PullDuty: Duty {
         if !events.isEmpty, publisher.isOpen { _ = await publisher.publish(events) }
     }
 
+    private func measure() async throws {
+        let state = try await store.pullState()
+        record.measured(
+            by: name,
+            [
+                ("pull_workers", "Pull workers and sessions that have a lease.", Double(state.workers)),
+                ("offers", "Jobs that wait for a pull worker.", Double(state.offers)),
+                ("offer_seconds", "Age of the oldest job that waits for a pull worker.", state.offerSeconds),
+                ("stuck_offer_seconds", "Age of the oldest job that no live pull worker can take.", state.stuckSeconds),
+            ])
+    }
+
     /// Logs each reason once, when it appears.
     private func reportStuckOffers() async throws {
         let stuck = try await store.stuckOffers().filter { $0.oldest >= Self.tidyInterval }
@@ -80,7 +94,7 @@ final class PullDuty: Duty {
     }
 }
 
-/// Decides which claims of pull workers have expired. As in ``WorkerWatch``, only the leader's monotonic clock counts, so a wrong
+/// Decides which claims of pull workers have expired. As in `WorkerWatch`, only the leader's monotonic clock counts, so a wrong
 /// clock never takes a job from a worker. A new leader starts to count at zero.
 package struct ClaimWatch: Sendable {
     private struct Observation {
