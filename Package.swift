@@ -126,28 +126,35 @@ let feature: [Target.Dependency] =
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
     features.library("JobsAPIFeature", feature),
+    features.tests("JobsAPITests", ["JobsAPIFeature", "WebTestKit"]),
 
     features.library("LiveFeature", feature),
+    features.tests("LiveTests", ["LiveFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("PullWorkersFeature", feature, texts: ["Schema"]),
+    features.tests("PullWorkersTests", ["PullWorkersFeature", "WebTestKit"]),
 
     features.library(
         "SessionsFeature",
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "NetworkClient"],
         texts: ["Schema"]),
+    features.tests("SessionsTests", ["SessionsFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library(
         "GatewayFeature",
         feature + ["CLinux"] + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
         texts: ["haproxy.cfg"]),
+    features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDashboard"]),
+    features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics], texts: ["Queries"], isTestable: true),
     features.tests(
         "MemoryTests",
         [
+            "WebTestKit",
             "MemoryFeature", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
             "PostgresClient", "TestSupport", metricsTestKit,
         ]),
@@ -155,7 +162,7 @@ let featureTargets: [Target] = [
     features.library("UsabilityFeature", feature + [metrics], texts: ["Queries"], isTestable: true),
     features.tests(
         "UsabilityTests",
-        ["UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
+        ["FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
 ]
 
 /// Links Swift's libraries into the program, so that it runs where no Swift is installed. Packed relocations make the file and the
@@ -290,6 +297,7 @@ let package = Package(
                 "FleetObservability", log, lifecycle, .product(name: "HummingbirdCore", package: "hummingbird"),
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ]),
+        web.tests("FleetHTTPTests", ["FleetHTTP", "FleetTestKit"]),
         web.library(
             "FleetWeb",
             process + hummingbird + webSockets + [
@@ -299,13 +307,16 @@ let package = Package(
                 .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
             ],
             texts: ["openapi.json", "Live/gaia-live.js"]),
+        web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
         engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
 
         engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
-        engine.tests("FleetObservabilityTests", ["FleetObservability", "FleetModel", "TestSupport", metrics, log]),
-        engine.tests("FleetBrokerTests", ["FleetBroker", "FleetModel", "FleetTestKit", "AMQPClient"]),
+        engine.tests(
+            "FleetObservabilityTests",
+            ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log], exclude: ["Resources"]),
+        engine.tests("FleetBrokerTests", ["WebTestKit", "FleetBroker", "FleetModel", "FleetTestKit", "AMQPClient"]),
         engine.tests(
             "FleetStoreTests", ["FleetStore", "FleetModel", "FleetTestKit", "PostgresClient", "TestSupport", log]),
         engine.tests(
@@ -314,9 +325,11 @@ let package = Package(
         engine.tests(
             "FleetWorkerTests",
             [
+                "RawAMQP",
                 "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit", "AMQPClient",
                 "PostgresClient", "TestSupport", coreMetrics, tracing,
             ]),
+        engine.tests("FleetDispatcherTests", ["FleetChaos", "FleetDispatcher", "WebTestKit"]),
         engine.tests(
             "FleetConfigurationTests",
             ["AllFeatures", "FleetHost", "FleetConfiguration", "FleetModel", "FleetStack", "TestSupport"]),
@@ -367,7 +380,10 @@ let package = Package(
             ], exclude: ["Resources"]),
         subsystems.tests(
             "ProcessSubsystemTests",
-            ["ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel", "RootedFiles", "TestSupport"],
+            [
+                "FleetTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
+                "RootedFiles", "TestSupport",
+            ],
             exclude: ["Resources"]),
         subsystems.tests(
             "BrowserSubsystemTests",
@@ -401,6 +417,7 @@ let package = Package(
         operations.tests(
             "FleetTracingTests",
             [
+                "WebTestKit",
                 "FleetTracing", "FleetObservability", "FleetTestKit", "TestSupport", tracing, coreMetrics, lifecycle,
                 log,
             ]),
@@ -471,14 +488,8 @@ let package = Package(
         usersService("example-service", at: "Sources/Programs/ExampleService"),
 
         // The programs from outside, with real servers.
-        programs.tests(
-            "FleetTests",
-            process + [
-                "FleetTestKit", "FleetCommands", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetStack",
-                "APISubsystem", "GatewayFeature", "GAIAFleetClient",
-                "AddressPolicy", "BrowserPool", "DevTools", "FleetChaos", "UsabilityFeature",
-                "CurlClient", "FleetProfiler", "RawAMQP", "TestSupport", "process-tricks",
-            ], exclude: ["Resources"]),
+        programs.tests("FleetTests", ["RawAMQP", "WebTestKit"]),
+        programs.tests("FleetCommandsTests", ["FleetCommands", "WebTestKit"]),
 
         // MARK: Support for tests
 
@@ -490,6 +501,9 @@ let package = Package(
                 "AllFeatures", "FleetHost", "FleetWorker", "FleetDispatcher", "FleetStack", "SystemThreads",
                 "TestSupport",
             ]),
+        // Clients of `gaia web`: programs, pull workers and people with a browser.
+        support.support(
+            "WebTestKit", ["FleetTestKit", "FleetWeb", "AddressPolicy", "BrowserPool", "CurlClient", "DevTools"]),
         support.support("CProfilerSignals"),
         // Loads for the subsystems, and the same work in plain C to compare with. The benchmarks use them too.
         support.support(

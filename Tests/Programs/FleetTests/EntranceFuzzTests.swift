@@ -9,6 +9,7 @@ import PostgresClient
 import RawAMQP
 import TestSupport
 import Testing
+import WebTestKit
 
 /// Sends generated messages, requests and SQL calls to a running fleet. After each case an ordinary job must succeed. At the end
 /// the queues must be empty, and every command that shows jobs must work.

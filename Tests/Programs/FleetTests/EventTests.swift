@@ -3,6 +3,7 @@ import FleetStore
 import FleetTestKit
 import TestSupport
 import Testing
+import WebTestKit
 
 @Suite("Ids of events, and damaged text", .timeLimit(.minutes(30)))
 struct EventTests {

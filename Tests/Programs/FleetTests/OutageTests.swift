@@ -1,12 +1,13 @@
 import FleetBroker
-import GAIAFleetClient
 import FleetModel
 import FleetStack
 import FleetTestKit
+import GAIAFleetClient
 import Glibc
 import PostgresClient
 import TestSupport
 import Testing
+import WebTestKit
 
 /// A private broker and database that are stopped, killed and started again under a fleet of real processes.
 @Suite("Outages of broker and database", .serialized, .timeLimit(.minutes(30)))

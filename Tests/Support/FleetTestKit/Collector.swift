@@ -51,7 +51,7 @@ package final class Collector: Sendable {
         guard let python = ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] else {
             throw WaitTimeout("no Python with opentelemetry-proto. Run ./gaia test, or set GAIA_TEST_PYTHON")
         }
-        let script = "\(packageRoot)/Tests/Programs/FleetTests/Resources/otlp-collector.py"
+        let script = "\(packageRoot)/Tests/Support/otlp-collector.py"
         let port = directory.appendingPathComponent("port")
         log = directory.appendingPathComponent("log")
         process = try ChildProcess.start(

@@ -1,0 +1,346 @@
+import AMQPClient
+import FleetBroker
+import FleetModel
+import FleetStore
+import FleetTestKit
+import FleetWeb
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+@testable import FleetChaos
+
+@Suite("The dashboard", .serialized, .timeLimit(.minutes(30)))
+struct DashboardTests {
+    private static let patient = ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]
+    private static let hostile = "'\"></textarea><script>alert(1)</script><img src=x>\u{202E}שלום"
+
+    /// The text of a job decides how it ends.
+    private static func definition(isFixed: ObservedValue<Bool> = ObservedValue(false)) -> JobDefinition {
+        Work.definition(Recorder()) { work, _ in
+            if work.text == "unsure" { throw JobFailure(.unsafe, code: "unsure", message: "no answer") }
+            guard work.text.hasPrefix("fail"), !isFixed.value else { return work.text }
+            throw JobFailure(.permanent, code: "broken", message: String(work.text.prefix(1_000)))
+        }
+    }
+
+    /// Runs jobs until they have ended.
+    private func run(_ fleet: TestFleet, _ text: String, _ keys: [String]) async throws {
+        try await fleet.enqueue(keys.map { try Job(Work(text), key: $0) })
+        for key in keys { _ = try await fleet.mailbox.result(of: key) }
+    }
+
+    private func token(_ store: FleetStore, _ name: String, _ role: DashboardUser.Role?) async throws -> String {
+        let secret = AccessSecret.random()
+        _ = try await store.addAccessToken(name, hash: AccessSecret.hash(secret), subsystems: ["session"], role: role)
+        return secret
+    }
+
+    @Test("An operator uses every page and every action in Chromium")
+    func everything() async throws {
+        let isFixed = ObservedValue(false)
+        let settings = Self.patient.merging(["GAIA_DASHBOARD_TRACE_URL": "http://traces.test/TRACE"]) { $1 }
+        try await PullFleet.use(settings: settings) { all in
+            try await all.fleet.addWorker([Self.definition(isFixed: isFixed), NoopParameters.definition])
+            let printed = try await all.gaia("token", "add", "ada", "--role", "operator")
+            try await Visitor.use(all.web.url, token: String(printed.dropLast().suffix(69))) { visitor in
+                try await overview(visitor, all.fleet)
+                try await jobs(visitor, all.fleet)
+                try await hostileJobs(visitor, all.fleet)
+                try await failures(visitor, all.fleet, isFixed)
+                try await controls(visitor, all.store)
+                try await sessions(visitor, all)
+                try await visitor.open("/activity", showing: "The lock was taken")
+                #expect(try await all.store.actions(atMost: 100).allSatisfy { $0.actor == "ada" && $0.outcome != nil })
+                try await visitor.click("Sign out")
+                try await visitor.sees("Sign in")
+                #expect(try await visitor.value("(await fetch('/jobs')).redirected") == "true")
+            }
+        }
+    }
+
+    private func overview(_ visitor: Visitor, _ fleet: TestFleet) async throws {
+        #expect(try await visitor.value("location.hash + document.cookie") == "")
+        try await visitor.sees("worker-2")
+        try await visitor.sees("queue", in: "[aria-label=Deployment]")
+        // The subscription begins at some time after the page has loaded.
+        var count = 0
+        try await eventually("an event and a rate") {
+            count += 1
+            try await run(fleet, "unsure", ["<img>\(count)"])
+            return try await visitor.value(
+                "$('#events').textContent.includes('<img>') && parseFloat($('dd').textContent) > 0") == "true"
+        }
+        try await visitor.sees("gaia", in: "[aria-label=Queues]")
+        try await visitor.act("Pause", asks: false, "Paused gaia")
+        try await visitor.sees("gaia is paused: by ada", in: "#alarms")
+        try await visitor.press("5")
+        try await visitor.sees("Types and subsystems")
+        try await visitor.act("Resume", asks: false, "Resumed gaia")
+    }
+
+    private func jobs(_ visitor: Visitor, _ fleet: TestFleet) async throws {
+        try await visitor.open("/enqueue?type=gaia.noop.v1", showing: "how many milliseconds to sleep")
+        for (name, text) in ["key": "by-hand", "payload.note": "a \"b\"\nc", "others": #"{"ms": -1}"#, "delay": "9000"]
+        {
+            try await visitor.fill(name, text)
+        }
+        try await visitor.dismiss(after: "Enqueue", "'ms' must be from 0")
+        try await visitor.fill("payload.ms", "600000")
+        try await visitor.act("Enqueue", "The job was enqueued")
+        #expect(try await fleet.job("by-hand")?.payload == #"{"ms":600000,"note":"a \"b\"\nc"}"#)
+        try await visitor.sees("It is scheduled to run in 2 h")
+        try await visitor.dismiss(after: "Cancel job", "Cancel this job?")
+        try await visitor.act("Run now", "made due")
+        try await visitor.sees("It is running on worker-2")
+        try await visitor.act("Cancel job", "cancel")
+        try await visitor.sees("It was cancelled")
+
+        let trace = String(repeating: "ab", count: 16)
+        var job = try Job(Work("unsure"), key: "a/b &c", subject: "order 7")
+        job.traceparent = "00-\(trace)-\(trace.prefix(16))-01"
+        try await fleet.enqueue([job])
+        _ = try await fleet.mailbox.result(of: job.key)
+        try await visitor.open(
+            "/jobs?subject=order+7&state=indeterminate&type=test", showing: "Searched the ledger to its end")
+        try await visitor.press("j")
+        try await visitor.value("document.activeElement.click()")
+        try await visitor.wait("$('[href=\"http://traces.test/\(trace)\"]')")
+        try await visitor.fill("decision", "succeeded")
+        try await visitor.fill("output", "[7]")
+        try await visitor.act("Resolve", "resolved: succeeded")
+        #expect(try await fleet.job(job.key)?.output == "[7]")
+    }
+
+    private func hostileJobs(_ visitor: Visitor, _ fleet: TestFleet) async throws {
+        try await run(fleet, "fail" + Self.hostile, [Self.hostile])
+        try await run(fleet, "fail" + String(repeating: "<", count: 1_000_000), ["large"])
+        try await visitor.open("/failures", showing: "<script>")
+        try await visitor.open("/jobs?state=discarded", showing: "שלום")
+        try await visitor.open(
+            visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It failed after 1 of 5")
+        try await visitor.value(
+            "$('details').open = true, $('textarea').value = $('textarea').value.replace('fail', '')")
+        try await visitor.act("Replay with", "with a new payload")
+        try await visitor.sees("It succeeded")
+        let fixed = try #require(try await fleet.job(Self.hostile))
+        #expect(try RawJSON(fixed.payload)["text"]?.string == Self.hostile)
+
+        try await visitor.open("/job?id=test/large", showing: "The start of 1,000,015 bytes")
+        #expect(
+            try await visitor.value("(await (await fetch($('[href*=json]').href)).json()).payload.text.length")
+                == "1000004")
+        try await visitor.act("Drop", "removed from the failures")
+        try await visitor.fill("patch", #"{"text": "small"}"#)
+        try await visitor.act("Replay with", "with a new payload")
+        try await visitor.sees("It succeeded")
+
+        try await fleet.enqueue([Job(type: Work.type, key: "no-json", payload: Array(Self.hostile.utf8))])
+        try await eventually("a dead letter") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+        try await visitor.open("/messages", showing: "<script>")
+        try await eventually("it to stay") { try await fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+    }
+
+    private func failures(_ visitor: Visitor, _ fleet: TestFleet, _ isFixed: ObservedValue<Bool>) async throws {
+        try await run(fleet, "fail", (1...10).map { "group-\($0)" })
+        try await visitor.open("/failures", showing: "broken")
+        try await visitor.act("Replay", "A replay of all jobs")
+        try await visitor.sees("1 job replayed. It stopped because group-")
+        isFixed.update { $0 = true }
+        try await visitor.fill("limit", "7")
+        try await visitor.act("Replay", "up to 7 jobs")
+        try await visitor.sees("done7 jobs replayed")
+        // Without a worker, the first wave cannot end.
+        try await fleet.stopFirstWorker()
+        try await visitor.act("Replay", "A replay of all jobs")
+        try await visitor.sees("Wave 1 runs 1 job")
+        try await visitor.act("Stop", asks: false, "was stopped")
+        try await visitor.act("Drop", "Dropped 2 jobs")
+    }
+
+    private func controls(_ visitor: Visitor, _ store: FleetStore) async throws {
+        _ = try await store.put(
+            CronSchedule(name: Self.hostile, expression: CronExpression("0 0 1 1 *"), type: Work.type, payload: "{}"))
+        try await visitor.open("/schedules", showing: "0 0 1 1 *")
+        try await visitor.act("Pause", asks: false, "was paused")
+        try await visitor.act("Resume", asks: false, "was resumed")
+        try await visitor.act("Remove", "was removed")
+        try await visitor.sees("There are no schedules")
+        try await store.put(
+            CronSchedule(
+                name: "bell", expression: CronExpression("@yearly"), type: Work.type, payload: #"{"text":"a"}"#))
+        try await visitor.open("/schedules?name=bell", showing: "No skipped ticks")
+        try await visitor.act("Run now", "was created")
+
+        try await visitor.open("/limits", showing: "No limits")
+        try await visitor.fill("limit", "mail")
+        try await visitor.fill("rate", "2.5")
+        try await visitor.act("Set", asks: false, "Set the rate to 2.5")
+        #expect(try await store.limits().map(\.rate) == [2.5])
+        try await store.closeLimits([("mail", .seconds(3_600))], reason: Self.hostile)
+        try await visitor.act("Open", "was opened")
+        try await visitor.act("Remove", "was removed")
+        try await visitor.sees("No limits")
+
+        _ = try await store.tryLock("books", holder: Self.hostile, lease: .seconds(3_600))
+        try await visitor.open("/services", showing: "gaia-web/")
+        try await visitor.open("/locks", showing: "books")
+        try await visitor.act("Release", "was taken")
+        try await visitor.sees("No held locks")
+    }
+
+    private func sessions(_ visitor: Visitor, _ all: PullFleet) async throws {
+        func ask(_ name: String) async throws {
+            let token = try #require(try await all.store.accessToken(hash: AccessSecret.hash(all.secret)))
+            let profile = PullProfile(name: name, host: "here", subsystems: ["session"])
+            let owner = try await all.store.register(profile, with: token, lease: .seconds(3_600)).owner
+            _ = try await all.store.renew(
+                PullCaller(accessToken: token.id, owner: owner), lease: .seconds(3_600),
+                question: "\(name) asks \(Self.hostile)")
+        }
+        try await ask("zoe")
+        try await visitor.open("/workers", showing: "zoe asks")
+        try await visitor.value("$('[name=text]').focus()")
+        try await visitor.press("j")
+        // A refresh puts a row above it. The focus and the text must stay with zoe.
+        try await ask("abe")
+        try await visitor.sees("abe asks")
+        #expect(
+            try await visitor.value("[document.activeElement.value, document.activeElement.form?.session.value]")
+                == "j,zoe")
+        // The order of the rows can still change.
+        try await visitor.open("/workers?name=abe", showing: "abe asks")
+        try await visitor.fill("text", "yes")
+        try await visitor.act("Answer", "gets the answer")
+        #expect(try await all.store.sessions().map(\.answer) == ["yes", nil])
+        try await visitor.act("Drain", "gets no new jobs")
+        try await visitor.sees("draining")
+    }
+
+    @Test("With the broker user gaia-web, the page counts dead-lettered messages and names the command that reads them")
+    func restricted() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await fleet.place.withBroker { try await $0.declare(FleetBroker.topology(subsystems: ["session"])) }
+            try await fleet.publish([
+                AMQPMessage(exchange: "", routingKey: FleetBroker.deadQueue, properties: AMQPProperties(), body: [])
+            ])
+            try await RestrictedUsers.use(fleet.place, subsystems: ["session"]) { users in
+                try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                    let url = try await HTTPFleet.serve(programs, "web", ["GAIA_AMQP_URL": users.url(.web)]).url
+                    try await HTTPClient.use { http in
+                        let owner = try await FormClient(http: http, site: url).signedIn(HTTPFleet.token)
+                        try await eventually("the count") {
+                            try await owner.get("/messages").text.contains("The broker has 1, but")
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    @Test("The page keeps its data and says what is away: the broker, the database, or gaia web")
+    func outages() async throws {
+        try await TestFleet.use(definitions: [Self.definition()]) { fleet in
+            var (environment, links) = (fleet.place.environment, [FaultyLink]())
+            for name in ["GAIA_AMQP_URL", "GAIA_DATABASE_URL"] {
+                let port = try #require(environment[name].flatMap { URLComponents(string: $0)?.port })
+                let link = try await FaultyLink.start(to: port)
+                environment[name]?.replace(":\(port)/", with: ":\(link.port)/")
+                links.append(link)
+            }
+            try await ProgramGroup.use(environment: environment) { programs in
+                let (process, url) = try await HTTPFleet.serve(programs, "web")
+                try await HTTPClient.use { http in
+                    let viewer = try await FormClient(http: http, site: url).signedIn(token(fleet.store, "bo", .viewer))
+                    try await Visitor.use(url) { visitor in
+                        try await visitor.sees("worker-1")
+                        try await visitor.sees("Live", in: "#connection")
+                        try await links[0].close()
+                        try await visitor.sees("The broker does not answer")
+                        try await eventually("failures") {
+                            try await viewer.get("/failures").text.contains("The broker has not answered")
+                        }
+                        #expect(try await viewer.get("/messages").status == 503)
+                        try await links[1].close()
+                        try await visitor.sees("The database does not answer")
+                        try await visitor.sees("Stale", in: "#connection")
+                        try await eventually("the overview") { try await viewer.get("/").text.contains("worker-1") }
+                        try process.signal(SIGKILL)
+                        try await visitor.sees("Offline", in: "#connection")
+                        try await visitor.sees("worker-1")
+                    }
+                }
+            }
+        }
+    }
+
+    @Test(
+        "Only an operator's own forms change something, a cookie works at every gaia web, and hidden types stay hidden")
+    func access() async throws {
+        let isFixed = ObservedValue(false)
+        let settings = Self.patient.merging(["GAIA_DASHBOARD_HIDDEN_TYPES": "test"]) { $1 }
+        try await HTTPFleet.use(servers: 2, definitions: [Self.definition(isFixed: isFixed)], settings: settings) {
+            web in
+            let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
+            try await run(web.fleet, "fail secret", (1...7).map { "k\($0)" })
+            let group = try await store.discardedGroups()[0].fingerprint
+            let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
+            let confirmed = replay + "&confirmed=yes"
+
+            let (secret, pull) = try await (token(store, "bo", .viewer), token(store, "robot", nil))
+            for wrong in [pull, "wrong", ""] {
+                #expect(try await anybody.post("/sign-in", "token=\(wrong)").status == 403)
+            }
+            #expect(
+                try await web.http.send("GET", web.url + "/v1/sessions", authorization: "Bearer \(secret)").status
+                    == 401)
+            #expect(try await anybody.post("/sign-in", "token=\(secret)&next=//evil.test").header("Location") == "/")
+            var viewer = try await anybody.signedIn(secret)
+            viewer.site = web.servers[1].url
+            for path in ["/job?id=test/k1", "/failures", "/failure?group=\(group)"] {
+                #expect(try await anybody.get(path).status == 303)
+                let page = try await viewer.get(path)
+                #expect(
+                    page.text.contains("broken") && !page.text.contains("secret") && !page.text.contains("/action"),
+                    "\(page)")
+                #expect(page.header("Content-Security-Policy")?.hasPrefix("default-src 'none'") == true)
+            }
+            for path in ["/job.json?id=test/k1", "/live-token"] { #expect(try await viewer.get(path).status == 403) }
+            for (old, new) in [("=1.", "=0."), ("=1.", "=1.9")] {
+                let forger = FormClient(http: web.http, site: web.url, cookie: viewer.cookie.replacing(old, with: new))
+                #expect(try await forger.get("/jobs").status == 303)
+            }
+            #expect(try await viewer.post("/action", confirmed).status == 403)
+            _ = try await store.removeAccessToken("bo")
+            #expect(try await viewer.get("/jobs").status == 303)
+
+            let hash = AccessSecret.hash(HTTPFleet.token)
+            for (end, status) in [(1, 303), (99_999_999_999, 200)] {
+                let signature = TokenSigner(key: Array(hash.utf8)).mac("0.\(end).\(hash)")
+                viewer.cookie = "\(viewer.cookie.prefix { $0 != "=" })=0.\(end).\(signature)"
+                #expect(try await viewer.get("/jobs").status == status, "a cookie works until its end")
+            }
+
+            let owner = try await anybody.signedIn(HTTPFleet.token)
+            let others: [[(String, String)]] = [
+                [], [("Origin", viewer.site)], [("Origin", web.url), ("Sec-Fetch-Site", "same-site")],
+            ]
+            for headers in others {
+                #expect(try await owner.post("/action", confirmed, from: headers).isProblem(403, "another site"))
+            }
+            #expect(try await owner.get("/action?\(confirmed)").status == 303)
+            #expect(try await owner.get("/jobs?after=nonsense").status == 422)
+            #expect(try await owner.post("/action", replay).text.contains("Yes, replay group"))
+            #expect(try await store.actions(atMost: 1).isEmpty)
+
+            isFixed.update { $0 = true }
+            #expect(try await owner.post("/action", confirmed).status == 303)
+            try web.servers[0].process.signal(SIGKILL)
+            try await eventually("the replay to end") { try await store.replays(ended: 1).first?.state == "done" }
+            #expect(try await store.discardedGroups().isEmpty)
+            try web.servers[1].process.signal(SIGTERM)
+            #expect(await web.servers[1].process.exitStatus(within: testTimeout) == .exited(0))
+        }
+    }
+}

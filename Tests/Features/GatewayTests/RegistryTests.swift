@@ -1,0 +1,272 @@
+import FleetModel
+import FleetStack
+import FleetStore
+import FleetTestKit
+import FleetWeb
+import PostgresClient
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Service registry", .timeLimit(.minutes(30)))
+struct RegistryTests {
+    @Test("A watcher sees each change of its service at any server, but no heartbeat")
+    func watch() async throws {
+        try await HTTPFleet.use(servers: 2, workers: 0, settings: ["GAIA_HTTP_WAITS": "1"]) { web in
+            let store = web.fleet.store
+            @Sendable func get(_ tag: String, wait: Int, at server: Int = 1) async throws -> HTTPAnswer {
+                try await web.http.send(
+                    "GET", "\(web.servers[server].url)/v1/services/chat?wait=\(wait)", headers: [("If-None-Match", tag)]
+                )
+            }
+            var tag = try #require(try await web.get("/v1/services/chat").header("ETag"))
+            func next() async throws -> String {
+                let answer = try await get(tag, wait: 60)
+                #expect(answer.status == 200)
+                tag = try #require(answer.header("ETag"))
+                return answer.text
+            }
+            /// Only one of two requests can wait. So when the first is refused, the other is waiting.
+            func status(after change: () async throws -> Void) async throws -> Int? {
+                try await withThrowingTaskGroup(of: Int.self) { [tag] group in
+                    for _ in 1...2 { group.addTask { try await get(tag, wait: 60).status } }
+                    let first = try await group.next()
+                    #expect(first == 503)
+                    try await change()
+                    return try await group.next()
+                }
+            }
+            #expect(try await get(tag, wait: 0).status == 304)
+            let woken = try await status { try await web.register("chat/a") }
+            #expect(woken == 200)
+            #expect(try await next().contains(#""address":"10.0.0.1","port":8000,"weight":100,"health":"up""#))
+
+            try await eventually("both servers to register") { try await web.count("instance") == 3 }
+            let route = GatewayRoute(prefix: "/chat", target: .service("chat"))
+            try await store.putRoute(route)
+            let version = try await store.gatewayVersion()
+            try await store.putRoute(route)
+            try await web.register("chat/a")
+            #expect(try await store.gatewayVersion() == version)
+            try await web.register("other/a")
+            #expect(try await get(tag, wait: 1).status == 304)
+
+            try await store.reportChecks(gateway: "one", failing: ["chat/a"], validFor: .seconds(600))
+            #expect(try await next().contains("failing"))
+            try await store.reportChecks(gateway: "two", failing: [], validFor: .seconds(600))
+            #expect(try await next().contains(#""up""#))
+            try await web.register("chat/a", #""state": "draining""#)
+            #expect(try await next().contains("draining"))
+            try await web.register("chat/a", #""state": "draining", "ttl_ms": 1000"#)
+            #expect(try await next() == #"{"name":"chat","instances":[]}"#)
+
+            let ended = try await status { _ = try await web.servers[1].process.stop(grace: .seconds(30)) }
+            #expect(ended == 304)
+        }
+    }
+
+    @Test("The registry refuses other services' tokens, dangerous addresses and names, and too many instances")
+    func refusals() async throws {
+        let settings = [
+            "GAIA_REGISTRY_ALLOW": "0.0.0.0/1, 169.254.0.0/16, ::/0", "GAIA_REGISTRY_PORTS": "8000-8999",
+            "GAIA_REGISTRY_SERVICE_INSTANCES": "1",
+        ]
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            for address in [
+                "192.168.0.1", "::ffff:c0a8:1", "127.0.0.1", "::1", "0.0.0.0", "169.254.169.254", "fd00:ec2::254",
+            ] {
+                #expect(try await web.register("chat/a", address: address).isProblem(403), "\(address)")
+            }
+            #expect(try await web.register("chat/a", port: 5_432).isProblem(403, "registry.ports"))
+            #expect(try await web.register("chat/a", address: "db.internal").isProblem(422))
+            #expect(try await web.register("chat/a%0Ab").isProblem(400))
+            #expect(try await web.register("gaia-web/a").isProblem(403))
+            #expect(try await web.delete("/v1/services/gaia-web/http-1").isProblem(403))
+            let large = #""metadata": {"a": "\#(String(repeating: "x", count: 1_024))"}"#
+            #expect(try await web.register("chat/a", large).isProblem(422, "1024"))
+
+            let token = try await web.fleet.place.command("token add chat --service chat")
+            #expect(try await web.register("chat/a", token: "wrong").isProblem(401))
+            #expect(try await web.register("mail/a", token: token).isProblem(403))
+            for _ in 1...2 { #expect(try await web.register("chat/a", token: token).status == 200) }
+            for (path, status) in [("services", 200), ("schedules", 401)] {
+                let answer = try await web.http.send("GET", "\(web.url)/v1/\(path)", authorization: "Bearer \(token)")
+                #expect(answer.status == status)
+            }
+            #expect(try await web.register("chat/b").isProblem(409))
+            #expect(try await web.delete("/v1/services/chat/a").status == 204)
+            #expect(try await web.register("chat/b", address: "fd00::7").status == 200)
+        }
+    }
+
+    @Test("One silent instance is removed; a third of a service, or all during an outage, become doubtful")
+    func expiry() async throws {
+        try await Isolated.use { place in
+            try await place.withStore { store in
+                func put(_ service: String, _ name: String) async throws {
+                    try await store.putInstance(
+                        ServiceInstance(service: service, name: name, address: "10.0.0.1", port: 80),
+                        ttl: .seconds(3_600))
+                }
+                /// Moves a time into the past, and returns what the leader then does.
+                func age(_ column: String, _ name: String, minutes: Int, term: Int64 = 1) async throws -> [String] {
+                    try await store.pool.script(
+                        "update gaia.instance set \(column) = now() - interval '\(minutes) min' where name = '\(name)'")
+                    let round = try await store.expireInstances(keepingDoubtful: .seconds(600), term: term)
+                    return round.doubtful.map { "doubtful \($0)" } + round.removed.map { "removed \($0)" }
+                }
+                try await store.pool.script("insert into gaia.leader (term, name) values (1, 'test')")
+                try await put("gaia-web", "web")
+                for name in "abcdefg" { try await put("chat", String(name)) }
+                #expect(try await age("since", "web", minutes: 120) == [])
+                #expect(try await age("renewed_at", "a", minutes: 61, term: 0) == [])
+                #expect(try await age("renewed_at", "a", minutes: 61) == ["removed chat/a"])
+
+                // Two of six stop together, but one had sent its last heartbeat later.
+                #expect(try await age("renewed_at", "c", minutes: 41) == [])
+                #expect(try await age("renewed_at", "b", minutes: 61) == ["doubtful chat/b"])
+                #expect(try await age("renewed_at", "c", minutes: 61) == ["doubtful chat/c"])
+                try await put("chat", "c")
+                #expect(try await store.services()[0].instances.filter { $0.state != .up }.map(\.name) == ["b"])
+                #expect(try await age("since", "b", minutes: 1) == [])
+                #expect(try await age("since", "b", minutes: 11) == ["removed chat/b"])
+
+                // Nothing is removed during an outage, or for one lease after it.
+                #expect(try await age("renewed_at", "web", minutes: 61) == ["doubtful gaia-web/web"])
+                #expect(try await age("renewed_at", "d", minutes: 61) == ["doubtful chat/d"])
+                #expect(try await age("since", "d", minutes: 600) == [])
+                try await put("gaia-web", "web")
+                #expect(try await age("since", "d", minutes: 600) == [])
+                #expect(try await age("since", "web", minutes: 61) == ["removed chat/d"])
+            }
+        }
+    }
+
+    @Test("Processes of the fleet register, appear on the dashboard, and leave when they stop")
+    func processes() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]) { web in
+            let settings = ["GAIA_REGISTRY_ADDRESS": "10.9.8.7", "GAIA_WORKER_SUBSYSTEMS": "gaia"]
+            let worker = try await web.programs.serve("worker", "w/ü", settings)
+            let dispatcher = try await web.programs.serve("dispatcher", "d")
+            try await eventually("all to register") { try await web.count("instance") == 3 }
+            let list = try await web.fleet.place.command("service list")
+            #expect(
+                ["gaia-dispatcher", "10.9.8.7", "127.0.0.1:\(web.port)"].allSatisfy { list.contains($0) }, "\(list)")
+            _ = try await worker.stop(grace: testTimeout)
+            try await eventually("the worker to leave") { try await web.count("instance") == 2 }
+
+            for service in ["gaia-gateway", "chat"] {
+                let metadata = ["stats_url": "http://\(service).example/"]
+                try await web.fleet.store.putInstance(
+                    ServiceInstance(service: service, name: "a", address: "::1", port: 80, metadata: metadata),
+                    ttl: .seconds(300))
+            }
+            let page = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token).get("/services")
+                .text
+            #expect(page.contains("href='http://gaia-gateway.") && !page.contains("href='http://chat."), "\(page)")
+
+            let status = try await web.fleet.store.pool.withTransaction { session in
+                try await session.script("select from gaia.instance where name = 'd' for update")
+                return try await dispatcher.stop(grace: testTimeout)
+            }
+            #expect(status == .exited(0))
+        }
+    }
+
+    @Test("A client of the gateway gets the output of its job, or a place to look; never another's job")
+    func jobs() async throws {
+        let work = Work.definition(Recorder()) { work, _ in
+            if work.text == "bad" { throw JobFailure(.permanent, code: "never", message: "it is bad") }
+            return work.text
+        }
+        try await HTTPFleet.use(definitions: [work]) { web in
+            let secret = "Bearer " + (try BearerToken(HTTPFleet.token).signer.mac("gateway"))
+            func send(_ path: String, _ body: String? = nil, key: String = "k", as principal: String = "key:ada")
+                async throws -> HTTPAnswer
+            {
+                try await web.http.send(
+                    body == nil ? "GET" : "POST", web.url + path, body: body, authorization: secret,
+                    headers: [("X-Gaia-Principal", principal), ("X-Gaia-Wait", "60"), ("Idempotency-Key", key)])
+            }
+            #expect(try await send("/v1/schedules").isProblem(401))
+            #expect(try await web.get("/gateway/status").isProblem(401))
+
+            let (run, a, b) = ("/gateway/run/test.work.v1", #"{"text":"a"}"#, #"{"text":"b"}"#)
+            for _ in 1...2 { #expect(try await send(run, a).json["text"] == .string("a")) }
+            #expect(try await send(run, b).isProblem(409))
+            #expect(try await send("/gateway/jobs/test/k", as: "user:ada").isProblem(404))
+            #expect(try await send(run, b, as: "user:ada").json["text"] == .string("b"))
+            #expect(try await send("/gateway/jobs/test/k").json["text"] == .string("a"))
+            let subjects = PostgresStatement(name: "subjects", sql: "select subject from gaia.job order by 1")
+            let stored = try await web.fleet.store.pool.execute(subjects).map { try $0.get(0, as: String.self) }
+            #expect(stored == ["key:ada", "user:ada"])
+            #expect(try await send(run, #"{"text":"bad"}"#, key: "bad").isProblem(422, "it is bad"))
+            #expect(try await send(run, "[]", key: "wrong").isProblem(422))
+            #expect(try await send(run, a, key: "..").isProblem(400))
+
+            // No worker serves this subsystem yet.
+            for wait in 0...1 {
+                let accepted = try await send("/gateway/run/gaia.noop.v1?wait=\(wait)", "{}", key: "w\(wait)")
+                #expect(
+                    accepted.status == 202 && accepted.header("Location") == "/api/jobs/gaia/w\(wait)", "\(accepted)")
+                #expect(try await send("/gateway/jobs/gaia/w\(wait)").status == 202)
+            }
+            _ = try await web.programs.serve("worker", "late", ["GAIA_WORKER_SUBSYSTEMS": "gaia"])
+            for wait in 0...1 { #expect(try await send("/gateway/jobs/gaia/w\(wait)?wait=60").status == 200) }
+
+            try await web.register("chat/a")
+            let status = try await send("/gateway/status")
+            #expect(status.json["services"]?["chat"]?["up"] == .number(1) && !status.text.contains("10.0.0.1"))
+            #expect(status.json["fleet"]?["workers"] == .number(2), "\(status)")
+        }
+    }
+
+    @Test("Commands store routes and the hashes of keys, and refuse texts that mean something to HAProxy")
+    func commands() async throws {
+        try await Isolated.use { place in
+            let key = try await place.command("key add --principal ada --rate 50/s --quota 100000/day")
+            try await place.command("route add /api/run/ --jobs file,api.request.v1 --wait 5 --host API.example")
+            for wrong in [
+                "key add --principal a;b", "key add --principal a --rate 5/day", "route add /a\nb --service chat",
+                "route add /a --service gaia-web", "route add /a --job a.b.v1 --public",
+            ] {
+                try await place.command(wrong, exits: 64)
+            }
+            let route = GatewayRoute(
+                host: "api.example", prefix: "/api/run", target: .jobs(["api.request.v1", "file"]), wait: .seconds(5))
+            let stored = APIKey(
+                id: 1, hash: AccessSecret.hash(key), principal: "ada", ratePerSecond: 50, quotaPerDay: 100_000)
+            let state = try await place.withStore { try await $0.gatewayState() }
+            #expect(key.hasPrefix("gk_") && state == GatewayState(routes: [route], keys: [stored]))
+            #expect(try await place.command("route list").contains("jobs api.request.v1,file"))
+            #expect(try await place.command("key list").contains("100000/day"))
+            for removal in ["key remove 1", "route remove /api/run --host api.example"] {
+                try await place.command(removal)
+                try await place.command(removal, exits: 66)
+            }
+        }
+    }
+}
+
+extension HTTPFleet {
+    @discardableResult
+    fileprivate func register(
+        _ id: String, _ more: String = #""ttl_ms": 300000"#, address: String = "10.0.0.1", port: Int = 8_000,
+        token: String = HTTPFleet.token
+    ) async throws -> HTTPAnswer {
+        try await http.send(
+            "PUT", "\(url)/v1/services/\(id)", body: #"{"address": "\#(address)", "port": \#(port), \#(more)}"#,
+            authorization: "Bearer \(token)")
+    }
+}
+
+extension Isolated {
+    /// Runs `gaia`, and returns its output without the last newline.
+    @discardableResult
+    fileprivate func command(_ line: String, exits status: Int32 = 0) async throws -> String {
+        let run = try await Program.run(
+            try Program.gaia, line.split(separator: " ").map(String.init), environment: environment)
+        #expect(run.status == .exited(status), "\(line): \(run.output)")
+        return run.output.split(separator: "\n").joined(separator: "\n")
+    }
+}

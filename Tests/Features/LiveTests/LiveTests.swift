@@ -1,0 +1,160 @@
+import AddressPolicy
+import BrowserPool
+import DevTools
+import FleetModel
+import FleetStack
+import FleetTestKit
+import FleetWeb
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+/// Most checks are in `Resources/live-clients.py`, which uses the packages websockets, PyJWT and pika.
+@Suite("Live events", .timeLimit(.minutes(30)))
+struct LiveTests {
+    private static let key = "a-key-for-tests-only-with-32-bytes"
+    /// So little memory that most past events come from the broker.
+    private static let settings = [
+        "GAIA_LIVE_KEY": key, "GAIA_LIVE_MEMORY_BYTES": "4096", "GAIA_LIVE_HEARTBEAT_MS": "1000",
+        "GAIA_LIVE_TIMEOUT_MS": "600000",
+    ].merging(HTTPFleet.listening) { $1 }
+    private static let python = ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3"
+
+    private func run(
+        _ scenarios: String..., servers: Int = 1, settings: [String: String] = [:],
+        prepare: (Isolated) async throws -> Void = { _ in }
+    ) async throws {
+        try await Isolated.use { place in
+            try await prepare(place)
+            var environment = place.environment.merging(Self.settings) { $1 }.merging(settings) { $1 }
+            try await ProgramGroup.use(environment: environment) { programs in
+                for number in 1...servers {
+                    let (process, url) = try await HTTPFleet.serve(programs, "live-\(number)")
+                    environment["URLS", default: ""] += " \(url)"
+                    environment["PIDS", default: ""] += " \(process.processID)"
+                }
+                environment["PRINTED_TOKEN"] = try await Self.token()
+                let script = "\(Program.root)/Tests/Features/LiveTests/Resources/live-clients.py"
+                let run = try await Program.run(
+                    Self.python, [script] + scenarios, environment: environment, within: testTimeout * 4)
+                #expect(run.status.isSuccess, "\(run.output)")
+            }
+        }
+    }
+
+    private static func token() async throws -> String {
+        let arguments = ["token", "live", "ada", "--topic", "job.#", "--publish", "user.ada"]
+        return try await Program.run(Program.gaia, arguments, environment: settings).output.filter { !$0.isNewline }
+    }
+
+    @Test("Clients get only the topics that they ask for and that their tokens allow")
+    func topics() async throws {
+        try await run("patterns", "permissions", "tokens", "invalid", "hostile", "acknowledgements", servers: 2)
+    }
+
+    @Test("Clients that are slow or come back get every event once, also from another process")
+    func resume() async throws { try await run("resume", "event_stream", "slow", "stops", servers: 3) }
+
+    @Test("Clients are told about a gap if the broker has deleted events, or the whole stream")
+    func gaps() async throws {
+        try await run("deleted_events", "deleted_stream", "unreadable", servers: 2) { place in
+            let limits = #"{"max-length-bytes": 1000000, "stream-max-segment-size-bytes": 100000}"#
+            _ = try await place.stack.ask(
+                "PUT", "/api/policies/\(place.name)/small", body: #"{"pattern": "live", "definition": \#(limits)}"#)
+        }
+    }
+
+    @Test("Silent and stuck clients are disconnected, and too many at once are told to come later")
+    func limits() async throws {
+        try await run(
+            "timeouts", "pacing", settings: ["GAIA_LIVE_TIMEOUT_MS": "1000", "GAIA_LIVE_CONNECTS_PER_S": "2"])
+    }
+
+    @Test("The module for browsers and the examples continue where they were after gaia web is killed")
+    func browser() async throws {
+        let address = "127.0.0.1:\(try Ports(count: 1).numbers[0])"
+        let settings = ["GAIA_LIVE_KEY": Self.key, "GAIA_HTTP_LISTEN": address]
+        let token = try await Self.token()
+        let page = try String(contentsOfFile: "\(Program.root)/docs/examples/live.html", encoding: .utf8)
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            let example = try Program.start(
+                Self.python, ["\(Program.root)/docs/examples/live.py", web.url, "user.ada"],
+                environment: ["TOKEN": token])
+            defer { kill(example.processID, SIGKILL) }
+            try #require(try await example.awaitOutput(containing: "subscribed", within: testTimeout))
+            try await Self.withPage(page) { evaluate in
+                _ = try await evaluate(
+                    """
+                    for (const [name, value] of Object.entries({url: '\(web.url)', token: '\(token)', topic: 'user.ada'}))
+                      document.forms[0][name].value = value;
+                    document.forms[0].requestSubmit();
+                    const {connect} = await import('\(web.url)/gaia-live.js');
+                    window.seen = [];
+                    await new Promise(done => window.live = connect({token: '\(token)', onState: s => s == 'live' && done()}));
+                    await new Promise(onError => live.subscribe('secret', () => {}, {onError}));
+                    await new Promise(onGap => live.subscribe('broadcast', () => {}, {after: 1e9, onGap}));
+                    await new Promise(done => connect({token: 'wrong', onState: s => s == 'closed' && done()}));
+                    """)
+                try await eventually("the page to subscribe") {
+                    try await web.get("/connections").text.ranges(of: "user.ada").count == 2
+                }
+                _ = try await evaluate("await live.publish('user.ada', 1)")
+                let shown = "return [...document.querySelectorAll('li code')].map(one => one.textContent).join()"
+                try await eventually("the first event") { try await evaluate(shown) == "1" }
+                _ = try await evaluate(
+                    """
+                    live.subscribe('user.ada', () => {}).cancel();
+                    await new Promise(done => live.subscribe('user.ada', event => done(seen.push(event.data)), {after: -1}));
+                    await new Promise(done => live.subscribe('user.ada', done, {after: -1}));
+                    """)
+
+                let other = try await HTTPFleet.serve(web.programs, "other")
+                try web.servers[0].process.signal(SIGKILL)
+                _ = await web.servers[0].process.exitStatus()
+                for data in ["2", "3"] {
+                    #expect(
+                        try await web.http.send("POST", other.url + "/v1/events?topic=user.ada", body: data).status
+                            == 204)
+                }
+                _ = try await HTTPFleet.serve(web.programs, "again", settings)
+                for question in [shown, "return seen.join()"] {
+                    try await eventually("the missed events") { try await evaluate(question).hasSuffix("3") }
+                    #expect(try await evaluate(question) == "1,2,3")
+                }
+            }
+            try #require(try await example.awaitOutput(containing: "user.ada 3", within: testTimeout))
+            #expect(example.capturedOutput.split(separator: "\n").count { $0.hasPrefix("user.ada") } == 3)
+        }
+    }
+
+    /// Opens a page in Chromium. `body` gets a function that runs JavaScript there.
+    private static func withPage(
+        _ html: String, _ body: ((String) async throws -> String) async throws -> Void
+    ) async throws {
+        let pool = try BrowserPool(
+            BrowserPoolSettings(
+                instancesMax: 1, tabsMax: 1, warmTabs: 0, startTimeout: testTimeout, commandTimeout: testTimeout,
+                checkTimeout: testTimeout, addresses: try AddressPolicy(allowing: ["127.0.0.1"])))
+        do {
+            try await PageServer.with { _ in
+                .page(html)
+            } _: { server in
+                try await pool.withTab(TabOptions(), within: testTimeout) { tab in
+                    func evaluate(_ script: String) async throws -> String {
+                        let result = try await tab.session.send(
+                            Runtime.Evaluate("(async () => {\(script)})().then(String)"))
+                        if let exception = result.exception { throw ServerFailure(exception.message) }
+                        return try result.value?.decode(String.self) ?? ""
+                    }
+                    _ = try await tab.navigate(to: server.url)
+                    try await eventually("the page") { try await evaluate("return document.readyState") == "complete" }
+                    try await body(evaluate)
+                }
+            }
+        } catch {
+            Issue.record(error)
+        }
+        await pool.close()
+    }
+}

@@ -1,0 +1,208 @@
+import FleetModel
+import FleetTestKit
+import Foundation
+import PostgresClient
+import TestSupport
+import Testing
+import WebTestKit
+
+/// With real processes. `MemorySubsystemTests` has the rules for searching and embedding.
+@Suite("Memories over HTTP and AMQP", .timeLimit(.minutes(30)))
+struct MemoryTests {
+    private struct Client {
+        let web: HTTPFleet
+        let server: EmbeddingServer
+        let settings: [String: String]
+
+        static func use(servers: Int = 1, _ body: (Client) async throws -> Void) async throws {
+            try await EmbeddingServer.use { server, url in
+                let settings = [
+                    "GAIA_MEMORY_URL": url, "GAIA_MEMORY_MODEL": "small", "GAIA_MEMORY_QUERY_MS": "60000",
+                    "GAIA_MEMORY_DIMENSIONS": "\(EmbeddingServer.dimensions)", "GAIA_LOG_LEVEL": "debug",
+                ]
+                try await HTTPFleet.use(servers: servers, workers: 0, settings: settings) {
+                    try await body(Client(web: $0, server: server, settings: settings))
+                }
+            }
+        }
+
+        @discardableResult
+        func callAsFunction(
+            _ method: String, _ path: String, _ body: String? = nil, as principal: String? = nil, at server: Int = 0
+        )
+            async throws -> HTTPAnswer
+        {
+            try await web.http.send(
+                method, "\(web.servers[server].url)/memories\(path)", body: body,
+                headers: principal.map { [("X-Gaia-Principal", $0)] } ?? [])
+        }
+
+        func add(_ content: String, _ more: String = "") async throws -> Int {
+            let answer = try await self("POST", "", #"{"user": "ada", "content": "\#(content)"\#(more)}"#)
+            return try #require(answer.json["memory"]?["id"]?.int, "\(answer)")
+        }
+
+        func find(_ query: String, at server: Int = 0) async throws -> [Int] {
+            try await self("POST", "/search", #"{"user": "ada", "query": "\#(query)"}"#, at: server).ids
+        }
+
+        func gaia(_ arguments: String...) async throws -> String {
+            try await Program.run(
+                try Program.gaia, arguments, environment: web.fleet.place.environment.merging(settings) { $1 }
+            ).output
+        }
+
+        /// Publishes a job, and returns its result.
+        func job(_ verb: String, _ key: String, _ payload: String, subject: String? = nil) async throws -> String {
+            let correlation = UUID().uuidString
+            let job = Job(
+                type: try JobType(validating: "memory.\(verb).v1"), key: key, payload: Array(payload.utf8),
+                replyTo: web.fleet.mailbox.replyQueue, correlationID: correlation, subject: subject)
+            try await web.fleet.enqueue([job])
+            @Sendable func reply(_ contents: Mailbox.Contents) -> ReceivedMessage? {
+                contents.replies.first { $0.delivery.properties.correlationID == correlation }
+            }
+            let contents = try await web.fleet.mailbox.wait(for: "the result of \(key)") { reply($0) != nil }
+            return try #require(reply(contents)?.document["data"]).text()
+        }
+    }
+
+    @Test("Memories can be stored, listed, changed and deleted, and only by their principal")
+    func lifecycle() async throws {
+        try await Client.use { client in
+            let body =
+                #"{"user": "ada", "content": "Has a cat", "tags": ["pet"], "metadata": {"n": 12345678901234567890}}"#
+            let first = try await client("POST", "", body)
+            #expect(first.status == 201 && first.text.contains("12345678901234567890"))
+            #expect(try await client("POST", "", body).status == 200)
+            let cat = try #require(first.json["memory"]?["id"]?.int)
+            let tea = try await client.add("Likes tea", #", "type": "preference", "session": "s1""#)
+
+            let page = try await client("GET", "?user=ada&limit=1")
+            #expect(page.ids == [tea] && page.json["next"]?.int == tea)
+            let last = try await client("GET", "?user=ada&limit=1&after=\(tea)")
+            #expect(last.ids == [cat] && last.json["next"] == nil)
+            for (filter, ids) in [
+                ("tags=pet", [cat]), ("tags=pet,x", []), ("type=preference", [tea]), ("session=s1", [tea]),
+                ("since=2020-01-01T00:00:00Z", [tea, cat]), ("until=2020-01-01T00:00:00%2B01:00", []),
+            ] {
+                #expect(try await client("GET", "?user=ada&\(filter)").ids == ids, "\(filter)")
+            }
+
+            for (method, body) in [("GET", nil), ("PATCH", #"{"content": "x"}"#)] {
+                #expect(try await client(method, "/\(cat)", body, as: "key:eve").isProblem(404))
+            }
+            for path in ["/\(cat)", "?user=ada"] {
+                #expect(try await client("DELETE", path, as: "key:eve").json["deleted"]?.int == 0)
+            }
+            for path in ["?user=ada", "/context?user=ada&about=cat"] {
+                #expect(try await client("GET", path, as: "key:eve").ids == [])
+            }
+
+            #expect(
+                try await client("PATCH", "/\(cat)", #"{"content": "Has a dog"}"#).json["tags"]?[0]?.string == "pet")
+            #expect(try await [client.find("cat"), client.find("dogs")] == [[], [cat]])
+            #expect(
+                try await client("GET", "/context?user=ada&about=tea").json["text"]?.string?.hasSuffix("tea\n") == true)
+            try await eventually("the access count") {
+                try await client("GET", "?user=ada&tags=pet").json["memories"]?[0]?["accesses"]?.int == 1
+            }
+            #expect(try await client.gaia("memory", "search", "ada", "dog").contains("Has a dog"))
+            #expect(try await client.gaia("memory", "delete", "bo", "--id", "\(cat)").contains("another user"))
+            #expect(try await client("DELETE", "?user=ada").json["deleted"]?.int == 2)
+            #expect(try await client("GET", "/\(tea)").isProblem(404))
+        }
+    }
+
+    @Test("Bad requests get an error that says what to do, and store nothing")
+    func badInput() async throws {
+        func content(_ text: String) -> String { #"{"user": "ada", "content": "\#(text)"}"# }
+        func search(_ more: String) -> String { #"{"user": "ada", "query": "x", \#(more)}"# }
+        let cases: [(method: String, path: String, body: String?, status: Int, words: String)] = [
+            ("POST", "", content(String(repeating: "x", count: 1 << 20)), 413, "split the text"),
+            ("POST", "", content(String(repeating: "ü", count: 4_001)), 422, "8002 bytes"),
+            ("POST", "", content(" "), 422, "is empty"), ("POST", "", content(#"a\u0000"#), 422, "NUL"),
+            ("POST", "", #"{"content": "x"}"#, 422, "'user' is missing"), ("POST", "", "{", 400, ""),
+            ("POST", "", #"{"user": "a", "content": "x", "language": "elvish"}"#, 422, "german"),
+            ("POST", "", #"{"user": "a", "content": "x", "metadata": []}"#, 422, "must be an object"),
+            ("POST", "", #"{"user": "a", "content": "x", "replaces": 7}"#, 404, "check 'replaces'"),
+            ("POST", "/search", #"{"user": "ada", "query": ""}"#, 422, "is empty"),
+            ("POST", "/search", search(#""tag": "a""#), 422, "'tag' is not a member"),
+            ("POST", "/search", search(#""limit": 0"#), 422, "from 1 to 100"),
+            ("POST", "/search", search(#""vector": [1, 2], "model": "small""#), 422, "small (70 numbers)"),
+            ("POST", "/search", search(#""vector": [1, 2]"#), 422, "both"),
+            ("GET", "", nil, 400, "'user' is missing"), ("DELETE", "", nil, 400, "'user' is missing"),
+            ("DELETE", "?user=ada&type=fact", nil, 400, "no query parameter 'type'"),
+            ("GET", "?user=a%00", nil, 400, "control characters"), ("GET", "?user=a&since=monday", nil, 400, "a time"),
+            ("GET", "/context?user=a&budget=0", nil, 400, "from 1"), ("GET", "/one", nil, 404, "the id"),
+        ]
+        try await Client.use { client in
+            for (method, path, body, status, words) in cases {
+                let answer = try await client(method, path, body)
+                #expect(answer.isProblem(status, words), "\(method) \(path) \(body?.prefix(80) ?? ""): \(answer)")
+            }
+            #expect(try await client.web.count("memory_user") == 0)
+        }
+    }
+
+    @Test("After a deletion the text is in no table, log or search, also if jobs had it", arguments: [false, true])
+    func deletion(ofUser: Bool) async throws {
+        try await Client.use(servers: 2) { client in
+            let worker = try await client.web.programs.serve("worker", "worker", client.settings)
+            let payload = #"{"user": "ada", "content": "The cat is called Zanzibar"}"#
+            #expect(try await client.job("store", "store", payload).contains(#""created":true"#))
+            let id = try await eventually("the vector") { try await client.find("kitten", at: 1).first }
+            let query = #"{"user": "ada", "query": "kitten"}"#
+            #expect(try await client.job("search", "search", query).contains("Zanzibar"))
+            #expect(try await !client.job("search", "other", query, subject: "key:eve").contains("Zanzibar"))
+
+            #expect(try await client("DELETE", ofUser ? "?user=ada" : "/\(id)").json["deleted"]?.int == 1)
+
+            #expect(try await client.find("kitten Zanzibar", at: 1) == [])
+            #expect(try await client.job("store", "store", payload).contains(#""deleted":true"#))
+            #expect(try await client.job("search", "search", query).contains(#""deleted":true"#))
+            let dump = try await Program.run("pg_dump", ["--data-only", client.web.fleet.place.databaseURL])
+            #expect(dump.output.contains("memory.store.v1"), "\(dump.output.prefix(500))")
+            for text in [dump.output] + (client.web.servers.map(\.process) + [worker]).map(\.capturedOutput) {
+                #expect(!text.lowercased().contains("zanzibar"))
+            }
+            #expect(try await client.web.count("memory_vector") == 0)
+        }
+    }
+
+    @Test("If a worker is killed while it embeds a batch, another one embeds it")
+    func killedWorker() async throws {
+        let silent = try LoopbackSocket.listening()
+        defer { silent.shutdown() }
+        try await Client.use { client in
+            let settings = client.settings.merging(["GAIA_MEMORY_URL": "http://127.0.0.1:\(silent.port)/"]) { $1 }
+            let first = try await client.web.programs.serve("worker", "first", settings)
+            let id = try await client.add("cat")
+            let call = try await onThread { try silent.accept() }
+            try first.signal(SIGKILL)
+            _ = try await client.web.programs.serve("worker", "second", client.settings)
+            try await eventually("the vector") { try await client.find("kitten") == [id] }
+            withExtendedLifetime(call) {}
+        }
+    }
+
+    @Test("A limit of the fleet holds back the calls to the embedding service")
+    func limit() async throws {
+        try await Client.use { client in
+            _ = try await client.gaia("limit", "close", "api.host.127.0.0.1", "--for", "3600")
+            _ = try await client.web.programs.serve("worker", "worker", client.settings)
+            _ = try await client.add("cat")
+            let throttled = PostgresStatement(
+                name: "test", sql: "select from gaia.job where errors::text ~ 'throttled'")
+            try await eventually("the job to be throttled") {
+                try await !client.web.fleet.store.pool.execute(throttled).isEmpty
+            }
+            #expect(client.server.requests.value.isEmpty)
+        }
+    }
+}
+
+extension HTTPAnswer {
+    /// Of the memories in the response.
+    fileprivate var ids: [Int] { json["memories"]?.array?.compactMap { $0["id"]?.int } ?? [-status] }
+}

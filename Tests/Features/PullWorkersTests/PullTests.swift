@@ -1,0 +1,339 @@
+import FleetDispatcher
+import FleetModel
+import FleetStore
+import FleetTestKit
+import Glibc
+import PostgresClient
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Pull workers", .timeLimit(.minutes(30)))
+struct PullTests {
+    @Test("Jobs from AMQP, HTTP, SQL and cron reach a pull worker, and each producer gets its result")
+    func entrances() async throws {
+        try await PullFleet.use { pull in
+            let exact = #"{"n":12345678901234567890.10,"s":"\u0000é"}"#
+            try await pull.enqueue("amqp", payload: exact)
+            try await pull.enqueue("amqp", payload: exact) { $0.correlationID = "while-waiting" }
+            async let http = pull.web.post(#"{"type": "demo.other.v2", "key": "http", "payload": {}}"#, "?wait=60")
+            _ = try await pull.web.post(
+                #"{"type": "demo.greet.v1", "key": "cron", "payload": {}, "cron": {"every": "@yearly", "catch_up": "last"}}"#
+            )
+            try await pull.fleet.place.withPool {
+                try await $0.script(
+                    "select gaia.enqueue('demo.greet.v1', '{}', 'sql'); update gaia.cron set next_at = now()")
+            }
+            let worker = try await pull.register("w")
+            for number in 1...4 {
+                let answer = try await worker.send("claim?wait=60", #", "request": "r\#(number)""#)
+                let job = try #require(answer.json["jobs"]?[0], "\(answer)")
+                #expect(answer.text.contains(exact) == (job["key"]?.string == "amqp"))
+                #expect(try await worker.send("complete", job: job, #", "output": \#(exact)"#).status == 200)
+            }
+            #expect(try await http.text.contains(exact))
+            try await pull.enqueue("amqp", payload: exact) { $0.correlationID = "afterwards" }
+            for id in ["amqp", "while-waiting", "afterwards"] {
+                #expect(try await pull.fleet.mailbox.reply(id).outcome == "succeeded")
+            }
+            _ = try await pull.fleet.mailbox.wait(for: "four results") { Set($0.results.map(\.id)).count == 4 }
+            try await pull.enqueue("amqp") { $0.correlationID = "conflict" }
+            #expect(try await pull.fleet.mailbox.reply("conflict").outcome == "rejected")
+            #expect(try await pull.web.count("offer") + pull.web.count("pull_claim") == 0)
+        }
+    }
+
+    @Test("Failures, snoozes and cancellations have the same effects and events as in a Swift handler")
+    func outcomes() async throws {
+        try await PullFleet.use { pull in
+            let (worker, mailbox) = (try await pull.register("w"), pull.fleet.mailbox)
+            func end(_ verb: String, _ members: String) async throws -> String {
+                let job = try await worker.claim()
+                let state = try await worker.send(verb, job: job, members).json["jobs"]?[0]?["state"]?.string
+                return "\(job["attempt"]?.int ?? 0) \(state ?? "")"
+            }
+            try await pull.enqueue("k") { ($0.attemptsMax, $0.subject) = (2, "Ada") }
+            #expect(try await end("snooze", #", "for_ms": 1"#) == "1 scheduled")
+            #expect(try await end("fail", #", "message": "m", "kind": "throttled""#) == "1 retrying")
+            #expect(try await end("fail", #", "message": "m""#) == "1 retrying")
+            #expect(try await end("fail", #", "message": "m\u0000", "code": "last""#) == "2 discarded")
+            #expect(try await mailbox.reply("k").errorCode == "last")
+            try await pull.fleet.place.withPool { try await $0.script("select gaia.replay('demo', 'k')") }
+            #expect(try await end("fail", #", "message": "m", "kind": "unsafe""#) == "1 indeterminate")
+            try await pull.enqueue("p")
+            #expect(try await end("fail", #", "message": "m", "kind": "permanent""#) == "1 discarded")
+
+            try await pull.enqueue("c")
+            let job = try await worker.claim()
+            _ = try await pull.web.delete("/v1/jobs/demo/c?reason=stop")
+            for answer in [try await worker.send("renew"), try await worker.send("progress", job: job)] {
+                #expect(answer.json["jobs"]?[0]?["cancel"]?.string == "stop", "\(answer)")
+            }
+            // A pause must not hold back the results of running jobs.
+            _ = try await pull.store.pause("demo", reason: "")
+            try await worker.send("release", job: job)
+            #expect(try await mailbox.reply("c").outcome == "cancelled")
+            let events = ["snoozed", "retrying", "discarded", "indeterminate", "progress", "cancelled"].map {
+                "gaia.job.\($0)"
+            }
+            _ = try await mailbox.wait(for: "events") {
+                Set($0.events.compactMap(\.type)).isSuperset(of: events + ["gaia.usability.failed"])
+            }
+        }
+    }
+
+    @Test("If gaia web is killed, another one gives the same answers and publishes the result")
+    func webKilled() async throws {
+        try await PullFleet.use(servers: 3) { pull in
+            var worker = try await pull.register("w")
+            try await pull.enqueue("k")
+            let job = try await worker.claim(request: "r")
+            try pull.web.servers[0].process.signal(SIGKILL)
+            worker.server = 1
+            #expect(try await worker.claim(request: "r") == job)
+            let first = try await worker.send("complete", job: job)
+            try pull.web.servers[1].process.signal(SIGKILL)
+            worker.server = 2
+            #expect(try await worker.send("complete", job: job).text == first.text)
+            #expect(try await pull.fleet.mailbox.reply("k").attempt == 1)
+        }
+    }
+
+    @Test("If a client disconnects while its claim is written, the job is offered again at once")
+    func disconnected() async throws {
+        try await withRisingLimit(from: .seconds(1), until: "the server to notice the disconnect") { delay in
+            try await disconnect(duringClaimOf: delay)
+        }
+    }
+
+    /// - Returns: false if the server was too slow: it answered before it saw the disconnect, or gave up on the database.
+    private func disconnect(duringClaimOf delay: Duration) async throws -> Bool {
+        var wasInTime = false
+        try await PullFleet.use { pull in
+            let (gone, other) = (try await pull.register("gone"), try await pull.register("other"))
+            try await pull.enqueue("k")
+            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            let body = #"{"epoch": 1, "request": "r"}"#
+            let head =
+                "POST /v1/workers/\(gone.id)/claim?wait=60 HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer \(pull.secret)\r\n"
+            let request = head + "Content-Type: application/json\r\nContent-Length: \(body.count)\r\n\r\n\(body)"
+            // Each claim takes a while, so the server sees the end of the connection first.
+            try await pull.fleet.place.withPool {
+                try await $0.script(
+                    """
+                    create function slow() returns trigger language plpgsql
+                    as 'begin perform pg_sleep(\(delay.components.seconds)); return new; end';
+                    create trigger slow before insert on gaia.pull_claim for each row execute function slow();
+                    """)
+            }
+            let answer = try await RawHTTP.exchange(Array(request.utf8), port: pull.web.port, keepsOpen: false)
+            if answer.hasPrefix("HTTP/1.1 200") || answer.hasPrefix("HTTP/1.1 503") { return }
+            wasInTime = true
+            let job = try await other.claim()
+            #expect(job["token"]?.int == 2 && job["attempt"]?.int == 1, "\(job)")
+        }
+        return wasInTime
+    }
+
+    @Test("Without progress a task goes to another session with the notes of the first; without heartbeats too")
+    func silent() async throws {
+        try await PullFleet.use(settings: ["GAIA_PULL_AFFINITY_WAIT_MS": "0"]) { pull in
+            func change(_ sql: String) async throws { try await pull.fleet.place.withPool { try await $0.script(sql) } }
+            let (first, second) = (try await pull.register("first"), try await pull.register("second"))
+            try await pull.enqueue(SessionTask(title: "t"), key: "k")
+            let task = try await first.claim()
+            #expect(task["max_attempts"]?.int == 3)
+            for _ in 1...2 { try await first.send("progress", job: task, #", "note": "the lexer is done""#) }
+            try await change("update gaia.pull_claim set limit_ms = 1")
+            let again = try await second.claim()
+            #expect(again["notes"]?.text() == #"[{"note":"the lexer is done","session":"first"}]"#)
+            #expect(try await first.send("complete", job: task).json["code"]?.string == "stale-token")
+
+            try await change(
+                "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = 'second'")
+            let last = try await first.claim()
+            #expect(last["attempt"]?.int == 2 && last["token"]?.int == 3)
+            #expect(try await second.send("complete", job: again).json["code"]?.string == "stale-epoch")
+        }
+    }
+
+    @Test("The leader counts the time without progress by its own clock, and leaves out outages")
+    func claimWatch() {
+        var watch = ClaimWatch()
+        let start = ContinuousClock.now
+        func check(at second: Int, extensions: Int64) -> [String] {
+            let claim = TimedClaim(
+                id: ClaimID(JobIdentity(subsystem: "s", key: "k"), token: 1), owner: WorkerEpoch(worker: 1, epoch: 1),
+                extensions: extensions, limit: .seconds(4), deadline: .seconds(100))
+            return watch.expired([claim], at: start + .seconds(second)).map(\.1.code)
+        }
+        let steps: [(Int, Int64)] = [(0, 0), (2, 0), (4, 1), (90, 1), (91, 1), (92, 1), (100, 2)]
+        #expect(steps.map(check) == [[], [], [], [], [], ["timeout"], ["deadline"]])
+    }
+
+    @Test("A subsystem has one kind of worker at a time, and a switch in either direction loses no job")
+    func switching() async throws {
+        try await PullFleet.use { pull in
+            let (fleet, recorder) = (pull.fleet, Recorder())
+            let definition = Work.definition(recorder).renamed("demo.greet.v1")
+            let worker = try await pull.register("w")
+            for key in ["pulled", "offered"] { try await pull.enqueue(key, payload: #"{"text": "a"}"#) }
+            let job = try await worker.claim()
+            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            let swift = WorkerRegistration(name: "s", host: "h", processID: 1, subsystems: ["demo"], slots: 1)
+            await #expect(throws: PullRefusal.self) { try await pull.store.register(swift, lease: .seconds(9)) }
+
+            try await pull.gaia("subsystem", "add", "demo")
+            let member = try await fleet.addWorker([definition])
+            #expect(try await worker.send("complete", job: job).status == 200)
+            for key in ["pulled", "offered"] { #expect(try await fleet.mailbox.reply(key).outcome == "succeeded") }
+            #expect(recorder.runs.count == 1)
+            #expect(try await pull.post("", #"{"name": "n", "host": "h"}"#).json["code"]?.string == "wrong-mode")
+            #expect(try await pull.gaia("subsystem", "add", "demo", "--pull", status: 65).contains(member.name))
+
+            try await member.stop()
+            try await pull.enqueue("between")
+            try await pull.gaia("subsystem", "add", "demo", "--pull", "--attempts", "7")
+            #expect(try await worker.claim()["max_attempts"]?.int == 7)
+        }
+    }
+
+    @Test("Bad requests get an error that says what to do, and the worker keeps its job")
+    func badRequests() async throws {
+        try await PullFleet.use(settings: ["GAIA_LIMITS_OUTPUT_BYTES": "2000"]) { pull in
+            let worker = try await pull.register("w")
+            try await pull.enqueue("k")
+            _ = try await worker.claim()
+            let (me, job) = ("/\(worker.id)", #"{"epoch": 1, "jobs": [{"id": "demo/k", "token": 1"#)
+            let cases: [(path: String, body: String, status: Int, words: String)] = [
+                ("", #"{"name": "w", "host": "there"}"#, 409, "on the host 'here'"),
+                ("", #"{"name": "x", "host": "h", "subsystems": ["api"]}"#, 403, "gaia token add"),
+                ("", #"{"name": "x", "host": "h", "zone": "Mars"}"#, 422, "no time zone"),
+                ("", #"{"name": "x\u0000", "host": "h"}"#, 422, "control characters"),
+                ("", #"{"name": "x", "host": "h", "lessons": "l"}"#, 422, "'lessons' is not a member"),
+                ("/999/renew", #"{"epoch": 1}"#, 404, "register"),
+                ("\(me)/renew", #"{"epoch": 2}"#, 409, "register again"),
+                ("\(me)/renew", "{", 400, ""), ("\(me)/finish", "{}", 404, "complete"),
+                ("\(me)/renew", #"{"epoch": 1, "busy_for_ms": 1798156800000}"#, 422, "busy_for_ms"),
+                ("\(me)/claim", #"{"epoch": 1}"#, 422, "'request' is missing"),
+                ("\(me)/claim", #"{"epoch": 1, "request": "r", "max": 0}"#, 422, "from 1 to 100"),
+                ("\(me)/claim", #"{"epoch": 1, "request": "r", "max": 1000000}"#, 422, "from 1 to 100"),
+                ("\(me)/claim", #"{"epoch": 1, "request": "r", "max": 2}"#, 422, "more 'slots'"),
+                ("\(me)/complete", job + "0}]}", 409, "nothing was written"),
+                ("\(me)/complete", job + #"}, {"id": "demo/k", "token": 2}]}"#, 422, "twice"),
+                (
+                    "\(me)/complete", job + #", "output": "\#(String(repeating: "x", count: 2_000))"}]}"#, 413,
+                    "limits.output_bytes"
+                ),
+                ("\(me)/fail", job + #", "message": "m", "kind": "fatal"}]}"#, 422, "permanent"),
+            ]
+            for (path, body, status, words) in cases {
+                let answer = try await pull.post(path, body)
+                #expect(answer.isProblem(status, words), "\(body.prefix(99)): \(answer)")
+            }
+            let mixed = try await pull.post("\(me)/complete", job + #"}, {"id": "demo/other", "token": 1}]}"#)
+            #expect(
+                mixed.status == 207 && mixed.json["jobs"]?.array?.map { $0["state"]?.string } == ["succeeded", "stale"])
+            #expect(try await pull.fleet.mailbox.reply("k").attempt == 1)
+        }
+    }
+
+    @Test("Large requests that stall do not block heartbeats")
+    func stalled() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w")
+            let head =
+                "POST /v1/workers HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer \(pull.secret)\r\n"
+                + "Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
+            var sockets: [LoopbackSocket] = []
+            try await eventually("all memory for bodies to be reserved") {
+                sockets.append(try LoopbackSocket.connected(to: pull.web.port))
+                try sockets.last?.send(Array(head.utf8))
+                return try await pull.web.post("{}").status == 503
+            }
+            #expect(try await worker.send("renew").status == 200)
+            for socket in sockets { socket.shutdown() }
+        }
+    }
+
+    @Test("An invalid task is rejected with the reason")
+    func badTasks() async throws {
+        try await PullFleet.use { pull in
+            let cases = [
+                (#""path": ["a"]"#, "'path' is not a member"), (#""paths": ["a/../b"]"#, "name a file or directory"),
+                (#""paths": ["src/*.swift"]"#, "name a file or directory"), (#""priority": 101"#, "from -100 to 100"),
+                (#""paths": ["\#(String(repeating: "a/", count: 21))"]"#, "more than 20 parts"),
+                (#""lesson": "\u0000""#, "control characters"),
+            ]
+            for (member, words) in cases {
+                let answer = try await pull.web.post(
+                    #"{"type": "session.task.v1", "key": "k", "payload": {"title": "t", \#(member)}}"#, "?wait=60")
+                #expect(answer.isProblem(422, words), "\(answer)")
+            }
+        }
+    }
+
+    @Test("An access token is stored as a hash, allows only its subsystems and name, and can be removed")
+    func accessTokens() async throws {
+        try await PullFleet.use { all in
+            let printed = try await all.gaia("token", "add", "one", "--subsystem", "demo", "--worker", "w")
+            let pull = PullFleet(web: all.web, secret: String(printed.dropLast()))
+            func status(_ path: String, _ secret: String) async throws -> Int {
+                try await pull.web.http.send("GET", pull.web.url + path, authorization: "Bearer \(secret)").status
+            }
+            #expect(try await pull.web.count("access_token t where t::text ~ '\(pull.secret.suffix(16))'") == 0)
+            #expect(try await pull.post("", #"{"name": "x", "host": "h"}"#).isProblem(403, "'w'"))
+            let statuses = try await [
+                status("/v1/sessions", all.secret), status("/v1/sessions", pull.secret),
+                status("/v1/sessions", HTTPFleet.token),
+                status("/v1/schedules", all.secret),
+            ]
+            #expect(statuses == [200, 403, 401, 401])
+            let worker = try await pull.register("w")
+            #expect(try await all.post("/\(worker.id)/leave", #"{"epoch": 1}"#).isProblem(404))
+            try await all.gaia("token", "remove", "one")
+            let refused = try await worker.send("renew")
+            #expect(refused.isProblem(401) && refused.header("Access-Control-Allow-Origin") == "*")
+            let preflight = try await pull.web.http.send(
+                "OPTIONS", pull.web.url + "/v1/workers", authorization: nil,
+                headers: [("Access-Control-Request-Method", "POST")])
+            #expect(preflight.status == 204)
+        }
+    }
+
+    @Test("An operator follows a lesson, answers and drains a session, and closes the lesson")
+    func commands() async throws {
+        try await PullFleet.use { pull in
+            let session = try await pull.register("ada", #", "lesson": "l", "slots": 2"#)
+            try await pull.gaia("lesson", "create", "l", "--title", "Parsers")
+            for key in ["a", "b", "c"] { try await pull.enqueue(SessionTask(title: "Task", lesson: "l"), key: key) }
+            try await eventually("the offers") { try await pull.web.count("offer") == 3 }
+            try await session.send("complete", job: session.claim())
+            let task = try await session.claim()
+            for (members, status) in [
+                (#""busy_for_ms": 600000"#, "busy"), (#""busy_for_ms": 0, "question": "Tabs?""#, "waiting"),
+            ] {
+                try await session.send("renew", ", \(members)")
+                #expect(
+                    try await session.send("claim", #", "request": "r""#).text == #"{"status":"\#(status)","jobs":[]}"#)
+            }
+            let lesson = try JSONValue(Array(await pull.gaia("lesson", "progress", "l", "--json").utf8))["lesson"]
+            #expect(["done", "running", "waiting", "stuck"].map { lesson?[$0]?.int } == [1, 0, 1, 1])
+            #expect(try await pull.gaia("session", "list").contains("ada asks: Tabs?"))
+            try await pull.gaia("session", "answer", "ada", "Spaces")
+            try await pull.gaia("session", "drain", "ada")
+            try await pull.gaia("session", "show", "bob", status: 66)
+            let renewal = try await session.send("renew", #", "question": "Tabs?""#).json
+            #expect(renewal["answer"]?.string == "Spaces" && renewal["status"]?.string == "draining")
+
+            #expect(try await pull.gaia("lesson", "close", "l", "--cancel").contains("2 tasks were cancelled"))
+            #expect(try await pull.gaia("lesson", "create", "l", "--title", "Parsers").contains("stays closed"))
+            try await session.send("release", job: task)
+            try await pull.enqueue(SessionTask(title: "Late", lesson: "l"), key: "d")
+            #expect(try await pull.fleet.mailbox.reply("d").errorCode == "lesson.closed")
+            #expect(try await pull.store.lessons().map { [$0.done, $0.cancelled, $0.failed] } == [[1, 2, 1]])
+            try await pull.gaia("lesson", "open", "l")
+            #expect(try await pull.store.lessons().map(\.closed) == [false])
+        }
+    }
+}

@@ -1,0 +1,44 @@
+import FleetModel
+import FleetTestKit
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("The examples of pull workers", .timeLimit(.minutes(30)))
+struct WorkerExampleTests {
+    private let folder = "\(Program.root)/docs/examples"
+
+    @Test(
+        "A worker of at most 40 lines completes a job, fails a bad one, and leaves when it is drained",
+        arguments: ["pull_worker.py", "pull-worker.sh"])
+    func worker(file: String) async throws {
+        #expect(try String(contentsOfFile: "\(folder)/\(file)", encoding: .utf8).count { $0 == "\n" } <= 40)
+        try await PullFleet.use { pull in
+            async let run = Program.run("\(folder)/\(file)", [], environment: pull.environment, within: testTimeout)
+            try await pull.enqueue("bad", payload: "[]")
+            #expect(try await pull.fleet.mailbox.result(of: "bad").outcome == "discarded")
+            let output = try await pull.gaia(
+                "enqueue", "--type", "demo.greet.v1", "--payload", #"{"name": "Ada"}"#, "--wait")
+            #expect(output.contains("Hello, Ada!"))
+            for session in try await pull.store.sessions() { try await pull.gaia("session", "drain", session.name) }
+            let ended = try await run
+            #expect(ended.status.isSuccess, "\(ended.output)")
+            #expect(try await pull.store.sessions().isEmpty)
+        }
+    }
+
+    @Test("Three sessions do a lesson of ten tasks, and the example can run again")
+    func lesson() async throws {
+        try await PullFleet.use { pull in
+            for _ in 1...2 {
+                let run = try await Program.run(
+                    "\(folder)/lesson.py", [],
+                    environment: pull.environment.merging(["GAIA_HTTP_TOKEN": HTTPFleet.token]) { $1 })
+                #expect(run.status.isSuccess && run.output.ranges(of: " finishes ").count == 10, "\(run.output)")
+            }
+            #expect(try await pull.store.lessons().map(\.done) == [10, 10])
+            #expect(try await pull.store.sessions().isEmpty)
+        }
+    }
+}

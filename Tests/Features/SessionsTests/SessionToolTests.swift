@@ -1,0 +1,82 @@
+import FleetModel
+import FleetStack
+import FleetStore
+import FleetTestKit
+import Foundation
+import PostgresClient
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Operator tools with sessions", .timeLimit(.minutes(30)))
+struct SessionToolTests {
+    /// Enqueues a task, and waits until it is offered.
+    private func offer(_ pull: PullFleet, _ key: String, _ members: String) async throws {
+        let payload = #"{"title": "t", "instructions": "i", \#(members)}"#
+        try await pull.fleet.enqueue([Job(type: SessionTask.type, key: key, payload: Array(payload.utf8))])
+        try await eventually("the offer") { try await pull.fleet.job(key) != nil }
+    }
+
+    private func expect(_ output: String, _ texts: String..., location: SourceLocation = #_sourceLocation) {
+        for text in texts { #expect(output.contains(text), sourceLocation: location) }
+    }
+
+    @Test("gaia job explain says what each task waits for")
+    func explain() async throws {
+        try await PullFleet.use { pull in
+            func explain(_ key: String) async throws -> String {
+                try await Program.run(
+                    try Program.gaia, ["job", "explain", key],
+                    environment: pull.environment.merging(["GAIA_PULL_AFFINITY_WAIT_MS": "3600000"]) { $1 }
+                ).output
+            }
+            try await offer(pull, "first", #""paths": ["src"]"#)
+            expect(try await explain("first"), "no pull worker serves session")
+            let ada = try await pull.register("ada", #", "lesson": "maths""#)
+            expect(try await explain("first"), "waits for a claim")
+            _ = try await ada.claim()
+            try await offer(pull, "second", #""paths": ["src/a.swift"]"#)
+            expect(try await explain("second"), "used by the task first on the session ada")
+            try await offer(pull, "third", #""lesson": "maths""#)
+            expect(try await explain("third"), "prefer the lesson maths")
+            try await ada.send("renew", #", "question": "Which branch?""#)
+            expect(try await explain("first"), "Which branch?", "gaia session answer ada")
+            expect(try await explain("third"), "all that can take it are busy")
+            try await pull.fleet.place.withPool { try await $0.script("update gaia.offer set alone = true") }
+            expect(try await explain("third"), "a worker that has no other jobs")
+        }
+    }
+
+    @Test("Status, top, doctor and the gauges count sessions and offers, and report only real problems")
+    func alarms() async throws {
+        try await PullFleet.use { pull in
+            let ada = try await pull.register("ada")
+            try await offer(pull, "first", #""priority": 1"#)
+            _ = try await ada.claim()
+            try await offer(pull, "second", #""priority": 1"#)
+            try await eventually("a leader") { try await pull.store.leader()?.leads == true }
+            let status = try JSONValue(Array(try await pull.gaia("status", "--json").utf8))
+            #expect(status["alarms"] == .array([]))
+            for name in ["offered", "running", "workers"] { #expect(status["pull"]?["session"]?[name]?.int == 1) }
+            expect(try await pull.gaia("top", "--once"), "workers 1  slots 1/1", "no problems")
+
+            try await offer(pull, "third", #""capabilities": ["gpu"]"#)
+            try await pull.fleet.place.withPool {
+                try await $0.script("update gaia.offer set since = now() - interval '1 hour'")
+            }
+            try await ada.send("renew", #", "question": "Which branch?""#)
+            #expect(try await pull.store.fleetState().workers == 1)
+            let state = try await pull.store.pullState()
+            #expect(state.workers == 1 && state.offers == 2 && state.stuckSeconds >= 3_600)
+
+            _ = try await pull.web.servers[0].process.stop(grace: testTimeout)
+            try await pull.enqueue("unseen")
+            try await eventually("the job in its queue") { try await pull.fleet.place.ready(in: "gaia.jobs.demo") == 1 }
+            expect(
+                try await pull.gaia("status", "--check", status: 1), "Nobody can take 1 job of session",
+                "the capabilities gpu", "ada waits for a person", "gaia.jobs.demo has 1 job, but no gaia web")
+            expect(try await pull.gaia("doctor", status: 1), "offers-stuck", "session-waiting", "web-absent")
+            expect(try await pull.gaia("job", "explain", "demo/unseen"), "start gaia web")
+        }
+    }
+}

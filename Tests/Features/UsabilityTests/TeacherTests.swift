@@ -1,0 +1,203 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import FleetWeb
+import Foundation
+import PostgresClient
+import TestSupport
+import Testing
+import UsabilityFeature
+import WebTestKit
+
+@testable import FleetChaos
+
+@Suite("The teachers' pages", .serialized, .timeLimit(.minutes(30)))
+struct TeacherTests {
+    private static let hostile = "'\"><script>alert(1)</script><img src=x>\u{202E}שלום"
+
+    /// The teacher kim has the class 7b, and lee has 8a.
+    private struct School {
+        let web: HTTPFleet
+        var store: UsabilityStore { UsabilityStore(pool: web.fleet.store.pool) }
+
+        static func use(_ body: (School) async throws -> Void) async throws {
+            try await HTTPFleet.use(workers: 0, settings: ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]) { web in
+                let school = School(web: web)
+                try await school.store.setClass("7b", title: hostile, teacher: "kim", escalateAfterSeconds: 3_600)
+                try await school.store.setClass("8a", teacher: "lee", escalateAfterSeconds: 3_600)
+                try await body(school)
+            }
+        }
+
+        func token(_ name: String, _ role: DashboardUser.Role) async throws -> String {
+            let secret = AccessSecret.random()
+            _ = try await web.fleet.store.addAccessToken(
+                name, hash: AccessSecret.hash(secret), subsystems: [], role: role)
+            return secret
+        }
+
+        func client(_ name: String, _ role: DashboardUser.Role) async throws -> FormClient {
+            try await FormClient(http: web.http, site: web.url).signedIn(token(name, role))
+        }
+
+        func record(_ kind: LearnerEvent.Kind, _ learner: String, in classID: String = "7b", item: String = "2")
+            async throws
+        {
+            var event = LearnerEvent(
+                kind, id: UUID().uuidString, at: Date(), classID: classID, learner: learner, lesson: hostile, item: item
+            )
+            (event.name, event.answer) = (learner + hostile, hostile)
+            #expect(try await store.record(RecordParameters(app: "test", events: [event])).stored == 1)
+        }
+    }
+
+    @Test("A teacher reaches only their own classes, a viewer none, and an operator all")
+    func access() async throws {
+        try await School.use { school in
+            let (web, store) = (school.web, school.web.fleet.store)
+            try await school.record(.help, "mina")
+            try await store.endAction(store.beginAction("pause", on: "gaia", by: "ada"), outcome: "a secret")
+            let (kim, lee) = try await (school.client("kim", .teacher), school.client("lee", .teacher))
+            let (viewer, ada) = try await (school.client("bo", .viewer), school.client("ada", .operator))
+
+            let fleet = [
+                "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
+                "/schedules", "/limits", "/locks", "/activity", "/services", "/live-token", "/action",
+            ]
+            for path in fleet {
+                #expect(try await kim.get(path).status == 403, "\(path)")
+            }
+            for path in ["/action", "/class"] { #expect(try await kim.post(path, "verb=pause").status == 403) }
+            #expect(try await kim.get("/").header("Location") == "/class?id=7b")
+            let paths = ["", "&view=history", "&view=earlier"].map { "/class?id=7b" + $0 }
+            for path in paths + ["/learner?class=7b&id=mina", "/class-token?class=7b"] {
+                for (client, status) in [(kim, 200), (ada, 200), (lee, 404), (viewer, 403)] {
+                    let page = try await client.get(path + "&done=1")
+                    #expect(page.status == status && !page.text.contains("a secret"), "\(path)")
+                }
+            }
+            for path in ["/learner?class=8a&id=mina", "/class-token?class=*"] {
+                #expect(try await lee.get(path).status == 404)
+            }
+            #expect(try await !lee.get("/classes").text.contains("id=7b"))
+            #expect(try await viewer.get("/classes").status == 403)
+            try await store.pool.script(
+                #"select gaia.enqueue_known('usability.rate.v1', '{"learner": "mina"}', 'k', '1 hour')"#)
+            for path in ["/job?id=usability/k", "/job.json?id=usability/k"] {
+                #expect(
+                    try await [ada.get(path), viewer.get(path)].map {
+                        $0.text.contains("\"mina") || $0.text.contains(";mina")
+                    } == [true, false])
+            }
+            for token in try await [lee.get("/class-token?class=8a").text, viewer.get("/live-token?class=7b").text] {
+                let events = web.url + "/v1/events?topic=class.7b.%23"
+                #expect(try await web.http.send("GET", events, authorization: "Bearer \(token)").status == 403)
+            }
+
+            #expect(try await lee.post("/answer", "alert=1&answer=helped").status == 404)
+            #expect(try await viewer.post("/answer", "alert=1&answer=helped").status == 403)
+            #expect(try await kim.post("/answer", "alert=1&answer=open").status == 422)
+            for (client, answer, outcome) in [
+                (ada, "acknowledged", "acknowledged"), (kim, "helped", "helped"), (kim, "false_alarm", "stale"),
+            ] {
+                let response = try await client.post("/answer", "alert=1&answer=\(answer)")
+                #expect(response.header("Location") == "/class?id=7b&answered=\(outcome)")
+            }
+            #expect(try await store.actions(atMost: 10).count == 1)
+        }
+    }
+
+    @Test("A class shows queued alerts, those in the teacher's other classes, and its items in natural order")
+    func counts() async throws {
+        try await School.use { school in
+            try await school.store.setClass("9c", teacher: "kim", alertsMax: 1)
+            try await school.record(.help, "ben", in: "9c")
+            try await school.record(.help, "mina", item: "10")
+            try await school.record(.correct, "rosa", item: "9")
+            try await school.record(.help, "zoe", in: "orphans")
+            let kim = try await school.client("kim", .teacher)
+            #expect(try await kim.get("/").header("Location") == "/classes")
+            let page = try await kim.get("/class?id=7b").text
+            #expect(
+                page.contains("1 more queued") && page.contains("1 waiting in <bdi>9c") && !page.contains("<article"))
+            #expect(page.contains("<ol class='heat'><li data-level='0'><span><bdi>9<"))
+            let list = try await school.client("ada", .operator).get("/classes").text
+            let first = list.split(separator: "<tr>")[2]
+            #expect(first.contains("no teacher<") && first.contains("1 escalated"))
+        }
+    }
+
+    @Test("In Chromium, each alert appears once, also over a cut connection and while the teacher writes a note")
+    func live() async throws {
+        try await School.use { school in
+            let link = try await FaultyLink.start(to: Int(school.web.port))
+            let token = try await school.token("kim", .teacher)
+            try await Visitor.use("http://127.0.0.1:\(link.port)", token: token, home: "No alerts right now") {
+                visitor in
+                try await feed(visitor, school, link)
+                try await otherPages(visitor, school)
+            }
+            try await link.close()
+        }
+    }
+
+    private func feed(_ visitor: Visitor, _ school: School, _ link: FaultyLink) async throws {
+        func shows(_ learners: String) async throws {
+            try await visitor.wait("[...$('#feed').children].map((card) => card.dataset.learner) == '\(learners)'")
+        }
+        try await eventually("the subscription") {
+            try await school.web.get("/connections").text.contains("class.7b.#")
+        }
+        // Without the periodic refresh, only events can bring the cards.
+        try await visitor.value(
+            """
+            window.setTimeout = ((real) => (action, ms) => ms === 5000 ? 0 : real(action, ms))(setTimeout), window.cards = new Set(),
+            new MutationObserver(() => [...$('#feed').children].forEach((card) => cards.add(card))).observe($('#feed'), {childList: true})
+            """)
+        try await school.record(.help, "mina")
+        try await visitor.sees("is very likely struggling", in: "#announcement")
+        try await visitor.click("I am on it")
+        try await visitor.sees("kim is on it")
+        try await visitor.value("$('details').open = true, $('[name=note]').focus()")
+        try await visitor.press("j")
+        try await school.record(.help, "rosa")
+        try await shows("mina,rosa")
+        #expect(try await visitor.value("[document.activeElement.value, $('details').open]") == "j,true")
+        try await visitor.fill("note", "pizza" + Self.hostile)
+        try await visitor.click("Helped")
+        try await shows("rosa")
+
+        link.set(FaultyLink.Impairment(muted: Set(FaultyLink.Direction.allCases)))
+        _ = link.reset()
+        try await school.record(.help, "mina")
+        try await school.record(.help, "zoe")
+        try await eventually("the events to be published") { try await school.web.count("outbox") == 0 }
+        link.set(FaultyLink.Impairment())
+        _ = link.reset()
+        try await shows("rosa,zoe,mina")
+        #expect(try await visitor.value("[cards.size, $('#learners').lastChild.id]") == "4,learner-mina")
+
+        try await visitor.fill("note", "a late note")
+        try await school.record(.correct, "rosa", item: Self.hostile)
+        try await school.record(.correct, "rosa")
+        try await visitor.wait("$('[data-learner=rosa][data-closed]')")
+        try await visitor.click("I am on it")
+        try await visitor.sees("Nothing was saved", in: "#outcome")
+        try await visitor.click("Helped")
+        try await shows("zoe,mina")
+    }
+
+    private func otherPages(_ visitor: Visitor, _ school: School) async throws {
+        let rating = RateParameters(
+            app: "test", classID: "7b", learner: "zoe", lesson: Self.hostile, rating: 4, comment: Self.hostile)
+        _ = try await school.store.rate(rating, id: "rating")
+        try await school.web.fleet.store.pool.script("select usability.take_snapshots()")
+        try await visitor.open("/class?id=7b&view=history", showing: "a late note")
+        try await visitor.sees("4.0 of 5")
+        try await visitor.open("/class?id=7b&view=earlier", showing: "2 struggling")
+        try await visitor.open("/learner?class=7b&id=mina", showing: "pizza")
+        try await visitor.open("/class?id=7b", showing: "<script>")
+        try await visitor.open("/#token=\(HTTPFleet.token)", showing: "Overview")
+        try await visitor.open("/#token=\(school.token("lee", .teacher))", showing: "8a")
+    }
+}

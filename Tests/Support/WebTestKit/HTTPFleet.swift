@@ -1,0 +1,198 @@
+import CurlClient
+import FleetModel
+import FleetStack
+import FleetTestKit
+import FleetWeb
+import Glibc
+import PostgresClient
+import ServiceLifecycle
+import TestSupport
+
+/// `gaia web` processes, and a dispatcher and a worker in this process.
+package struct HTTPFleet: Sendable {
+    package let fleet: TestFleet
+    package let programs: ProgramGroup
+    package let http: HTTPClient
+    /// The servers and their addresses.
+    package let servers: [(process: ChildProcess, url: String)]
+
+    package static let token = "a-token-for-tests-only"
+
+    package static let listening = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": token]
+
+    package static func use(
+        servers: Int = 1, workers: Int = 1, definitions: [JobDefinition] = [], pulled: [String] = [],
+        settings: [String: String] = [:],
+        isolation: isolated (any Actor)? = #isolation, _ body: (HTTPFleet) async throws -> Void
+    ) async throws {
+        try await TestFleet.use(workers: workers, definitions: definitions) { fleet in
+            // Like 'gaia topology apply --subsystem', because their workers can start later.
+            try await fleet.store.remember(subsystems: ["gaia", "test"])
+            for subsystem in pulled { try await fleet.store.serveByPull(subsystem) }
+            try await fleet.addDispatcher(subsystems: ["gaia"]) { $0.poll = .milliseconds(100) }
+            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                try await HTTPClient.use { http in
+                    var running: [(ChildProcess, String)] = []
+                    for number in 1...servers {
+                        running.append(try await serve(programs, "http-\(number)", settings))
+                    }
+                    try await body(HTTPFleet(fleet: fleet, programs: programs, http: http, servers: running))
+                }
+            }
+        }
+    }
+
+    /// Starts `gaia web` and waits until it listens.
+    package static func serve(
+        _ programs: ProgramGroup, _ name: String, _ settings: [String: String] = [:]
+    ) async throws -> (process: ChildProcess, url: String) {
+        let child = try programs.start("web", name, listening.merging(settings) { $1 })
+        let words = "http listens on "
+        guard try await child.awaitOutput(containing: words, within: testTimeout) else {
+            throw WaitTimeout("\(name) did not start to listen: \(child.capturedOutput)")
+        }
+        let line = child.capturedOutput.split(separator: "\n").first { $0.contains(words) } ?? ""
+        let address = line.split(separator: " ").last ?? ""
+        return (child, "http://\(address)")
+    }
+
+    /// The address and the port of the first server.
+    package var url: String { servers[0].url }
+    package var port: UInt16 { url.split(separator: ":").last.flatMap { UInt16($0) } ?? 0 }
+
+    package func get(_ path: String, at server: Int = 0) async throws -> HTTPAnswer {
+        try await http.send("GET", servers[server].url + path)
+    }
+
+    package func post(_ body: String, _ query: String = "", at server: Int = 0) async throws -> HTTPAnswer {
+        try await http.send("POST", servers[server].url + "/v1/jobs" + query, body: body)
+    }
+
+    package func delete(_ path: String) async throws -> HTTPAnswer { try await http.send("DELETE", url + path) }
+
+    /// The number of rows in a table.
+    package func count(_ table: String) async throws -> Int {
+        try await fleet.place.withPool { pool in
+            let statement = PostgresStatement(name: "count-\(table)", sql: "select count(*) from gaia.\(table)")
+            return Int(try await pool.execute(statement).first?.get(0, as: Int64.self) ?? 0)
+        }
+    }
+}
+
+/// The JSON of a ``Work`` job.
+package func workJSON(_ key: String, _ text: String = "a", _ more: String = "") -> String {
+    #"{"type": "test.work.v1", "key": "\#(key)", "payload": {"text": "\#(text)"}\#(more)}"#
+}
+
+/// The response of a server.
+package struct HTTPAnswer: Sendable, CustomStringConvertible {
+    package let response: CurlResponse
+    /// The body; null if it is not JSON.
+    package let json: JSONValue
+
+    package var status: Int { response.status }
+    package func header(_ name: String) -> String? { response.header(name) }
+    package var text: String { String(decoding: response.body, as: UTF8.self) }
+    /// Whether it is an error in the format of RFC 9457 with this status.
+    package func isProblem(_ status: Int, _ words: String = "") -> Bool {
+        self.status == status && header("Content-Type") == "application/problem+json"
+            && json["status"] == .number(Double(status))
+            && (words.isEmpty || json["detail"]?.string?.contains(words) == true)
+    }
+    package var description: String { "\(status) \(text)" }
+}
+
+/// A client that sends the token.
+package struct HTTPClient: Sendable {
+    private let curl: CurlMulti
+
+    package static func use(
+        isolation: isolated (any Actor)? = #isolation, _ body: (HTTPClient) async throws -> Void
+    ) async throws {
+        let curl = CurlMulti()
+        let result: Result<Void, any Error>
+        do { result = .success(try await body(HTTPClient(curl: curl))) } catch { result = .failure(error) }
+        await curl.close()
+        try result.get()
+    }
+
+    /// - Parameter authorization: the value of the header; nil for no header.
+    package func send(
+        _ method: String, _ url: String, body: String? = nil, authorization: String? = "Bearer \(HTTPFleet.token)",
+        contentType: String? = "application/json", headers: [(String, String)] = []
+    ) async throws -> HTTPAnswer {
+        var fields = headers.map { (name: $0.0, value: $0.1) }
+        if let authorization { fields.append(("Authorization", authorization)) }
+        if body != nil, let contentType { fields.append(("Content-Type", contentType)) }
+        // Much longer than any request that waits, so only a request that hangs reaches it.
+        let request = CurlRequest(
+            method: method, url: url, headers: fields, body: body.map { Array($0.utf8) }, timeout: testTimeout,
+            connectTimeout: testTimeout)
+        let response = try await curl.perform(request)
+        return HTTPAnswer(response: response, json: (try? JSONValue(response.body)) ?? .null)
+    }
+}
+
+/// Sends bytes that no client library would send, and reads the answer.
+package enum RawHTTP {
+    /// - Parameter keepsOpen: whether the client's side of the connection stays open while it reads the answer.
+    /// - Returns: everything that arrived until the server closed the connection.
+    package static func exchange(_ bytes: [UInt8], port: UInt16, keepsOpen: Bool = true) async throws -> String {
+        try await onThread {
+            let connection = try LoopbackSocket.connected(to: port)
+            // The server can answer and close the connection before it has read everything.
+            do throws(SocketFailure) { try connection.send(bytes) } catch {
+                guard [EPIPE, ECONNRESET].contains(error.code) else { throw error }
+            }
+            if !keepsOpen { connection.endSending() }
+            var answer: [UInt8] = []
+            while true {
+                do throws(SocketFailure) {
+                    let piece = try connection.receive()
+                    if piece.isEmpty { break }
+                    answer += piece
+                } catch {
+                    if error.code == EAGAIN {
+                        let texts = [bytes, answer].map { String(decoding: $0, as: UTF8.self).debugDescription }
+                        throw WaitTimeout(
+                            "the connection to be closed after \(texts[0]), answered so far with \(texts[1])")
+                    }
+                    break
+                }
+            }
+            return String(decoding: answer, as: UTF8.self)
+        }
+    }
+}
+
+/// The HTTP API in this process, with limits for the test.
+package enum HTTPInProcess {
+    package static func use(
+        _ place: Isolated, configure: (inout HTTPConfiguration) -> Void = { _ in },
+        isolation: isolated (any Actor)? = #isolation, _ body: (HTTPAddress) async throws -> Void
+    ) async throws {
+        var configuration = HTTPConfiguration(
+            address: HTTPAddress(host: "127.0.0.1", port: 0), token: try BearerToken(HTTPFleet.token), amqp: place.amqp,
+            database: place.database, name: "in-process")
+        configuration.awaitsServers = false
+        configuration.backendTimeout = testTimeout
+        configure(&configuration)
+        let address = ObservedValue<HTTPAddress?>(nil)
+        let service = HTTPService(configuration, logger: testLogger) { bound in address.update { $0 = bound } }
+        var logger = testLogger
+        logger.logLevel = .critical
+        let group = ServiceGroup(
+            configuration: .init(services: [.init(service: service)], logger: logger))
+        let running = Task { try await group.run() }
+        let result: Result<Void, any Error>
+        do {
+            guard let bound = try await address.wait(for: "the API to listen", { $0 != nil }) else { return }
+            result = .success(try await body(bound))
+        } catch {
+            result = .failure(error)
+        }
+        await group.triggerGracefulShutdown()
+        try await running.value
+        try result.get()
+    }
+}
