@@ -40,7 +40,7 @@ def search_paths(module):
 
 def has_public_declarations(module):
     files = [Path(name) for name in plan[module]["sources"] if Path(name).resolve().is_relative_to(sources)]
-    return any(re.search(r"^ *(@\w+ )*(public|open) ", file.read_text(), re.MULTILINE) for file in files)
+    return any(re.search(r"^ *(@\w+ )*(public|open class) ", file.read_text(), re.MULTILINE) for file in files)
 
 
 def symbol_graph(directory):
@@ -56,8 +56,11 @@ def symbol_graph(directory):
         symbols |= {one["identifier"]["precise"]: one for one in graph["symbols"] if one["identifier"]["precise"] not in extended}
         relationships += [one | {"target": extended.get(one["target"], one["target"])}
                           for one in graph["relationships"] if one["source"] not in extended]
-    # The compiler writes these initializers.
-    declared = {name: one for name, one in symbols.items() if one["names"]["title"] != "init(rawValue:)"}
+    # The compiler writes these.
+    declared = {name: one for name, one in symbols.items() if one["names"]["title"] not in ("init(rawValue:)", "$current")}
+    for one in declared.values():
+        # DocC does not check a comment from another module.
+        one.get("docComment", {})["module"] = "GAIAFleet"
     return graph | {"module": graph["module"] | {"name": "GAIAFleet"}, "symbols": list(declared.values()),
                     "relationships": [one for one in relationships if one["source"] in declared]}
 
