@@ -77,7 +77,10 @@ public struct FleetClient: Service {
 
     /// Sends a job, and returns when the fleet has stored it. If you do not need the result, ignore the handle.
     ///
-    /// - Parameter key: the idempotency key. If you send the same job again, it runs once, and both handles get its result.
+    /// - Parameters:
+    ///   - parameters: the job's input. Their type names the job type.
+    ///   - key: the idempotency key. If you send the same job again, it runs once, and both handles get its result.
+    ///   - options: when and how the job runs.
     /// - Throws: ``FleetClientError``, the error that ended the client, or the error of a middleware. After any error you can
     ///   safely send the job again with the same key.
     @discardableResult

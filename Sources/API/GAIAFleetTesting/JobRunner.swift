@@ -38,7 +38,11 @@ public struct JobRunner: Sendable {
 
     /// Runs a job until it has ended. A job that fails is not an error here: look at ``JobRun/state``.
     ///
-    /// - Parameter upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
+    /// - Parameters:
+    ///   - parameters: the job's input.
+    ///   - key: the idempotency key that the handler sees.
+    ///   - options: the job's deadline, attempts, backoff and subject.
+    ///   - upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`.
     public func run<Parameters: JobParameters>(
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),

@@ -21,7 +21,9 @@ public struct EnqueuedJob: Sendable, Equatable {
 extension UpstreamResult {
     /// An upstream job that has succeeded with this output.
     ///
-    /// - Parameter job: `SUBSYSTEM/KEY`.
+    /// - Parameters:
+    ///   - job: `SUBSYSTEM/KEY`.
+    ///   - output: what its handler has returned.
     public static func succeeded(_ job: String, output: some Encodable) throws -> UpstreamResult {
         try UpstreamResult(
             job: Upstream.identity(job), state: .succeeded, output: RawJSON(PayloadCoding.encode(output)))

@@ -202,7 +202,9 @@ public struct ConfigurationError: Error, Sendable, Equatable, CustomStringConver
 
     /// Creates an error about one setting.
     ///
-    /// - Parameter key: the setting. The message also names its environment variable.
+    /// - Parameters:
+    ///   - key: the setting. The message also names its environment variable.
+    ///   - problem: what is wrong with its value, and how to fix it.
     public init(_ key: String, _ problem: String) {
         self.init("\(key) (\(SettingDescription.variable(of: key))): \(problem)")
     }

@@ -23,8 +23,10 @@ public indirect enum JSONSchema: Sendable, Equatable {
     /// An object with known members.
     ///
     /// - Parameters:
+    ///   - members: the schema of each member, by name.
     ///   - required: the names of members that must be present.
     ///   - additional: whether other members are allowed.
+    ///   - description: what the object means, for people.
     public static func object(
         _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
     ) -> JSONSchema {

@@ -9,6 +9,7 @@ public protocol JobLimits: Sendable {
     /// Takes units of a rate, such as calls or bytes. Waits until they are available.
     ///
     /// - Parameters:
+    ///   - units: how many to take.
     ///   - name: the limit, such as `api.host.example.org` or `network.bytes`.
     ///   - limit: how long to wait at most. With zero, it does not wait.
     /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.

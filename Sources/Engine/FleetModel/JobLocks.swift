@@ -114,6 +114,8 @@ extension JobContext {
     /// - Parameters:
     ///   - name: 1 to 200 bytes. All services that use the same database share the names.
     ///   - limit: how long to wait for the lock, at most an hour. With zero, it does not wait.
+    ///   - isolation: the caller's actor. Leave it out.
+    ///   - body: the work that needs the lock.
     /// - Throws: what `body` throws, or ``LockError`` if the lock could not be taken.
     public func withLock<Value>(
         _ name: String, within limit: Duration = .seconds(10), isolation: isolated (any Actor)? = #isolation,

@@ -6,12 +6,16 @@ public protocol JobMiddleware: Sendable {
     /// Called once for each call of `send` or `enqueue`, with all its jobs. You can change the jobs, but pass all of them to `next`,
     /// in the same order. To refuse them, throw an error.
     ///
-    /// - Parameter next: returns when the fleet has the jobs.
+    /// - Parameters:
+    ///   - jobs: the jobs to send.
+    ///   - next: returns when the fleet has the jobs.
     func send(_ jobs: [Job], next: ([Job]) async throws -> Void) async throws
 
     /// Called for each attempt, in the handler's task and within its timeout. An error that you throw counts as the handler's.
     ///
-    /// - Parameter next: runs the handler and returns its output.
+    /// - Parameters:
+    ///   - context: the job and its attempt.
+    ///   - next: runs the handler and returns its output.
     /// - Returns: the output of the job.
     func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON
 }

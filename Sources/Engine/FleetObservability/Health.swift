@@ -62,7 +62,10 @@ public struct HealthCheck: Sendable {
 
     /// Creates a check.
     ///
-    /// - Parameter run: does the check. It can be slow: it is not called again before it has returned.
+    /// - Parameters:
+    ///   - name: the component's name in `/health`.
+    ///   - isNeeded: whether the process is not ready while the check fails.
+    ///   - run: does the check. It can be slow: it is not called again before it has returned.
     public init(_ name: String, isNeeded: Bool, run: @escaping @Sendable () async -> ComponentHealth) {
         self.name = name
         self.isNeeded = isNeeded

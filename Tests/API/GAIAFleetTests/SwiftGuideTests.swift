@@ -28,6 +28,12 @@ struct SwiftGuideTests {
         #expect(shown.symmetricDifference(built) == [])
     }
 
+    @Test("The README's worker is the first program of the reference, which the check of the public API compiles")
+    func readme() throws {
+        let worker = try #require(try snippets("../Sources/API/GAIAFleet/GAIAFleet.docc/GAIAFleet.md").first)
+        #expect(try snippets("../README.md").contains(worker))
+    }
+
     @Test("Each snippet of a page is a part of the example", arguments: ["swift-client.md", "swift-testing.md"])
     func excerpts(page: String) throws {
         func unindented(_ text: String) -> String {
