@@ -23,7 +23,7 @@ extension JobResult {
         guard let kind = JobEvent.Kind(ending: state) else { return [] }
         let event = JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }).message(of: self)
         guard let subject = job.subject, state != .cancelled else { return [event] }
-        return [event, UsabilityEvent(.failed, job: job, subject: subject, attempt: attempt).message(of: self)]
+        return [event, SubjectEvent(.failed, job: job, subject: subject, attempt: attempt).message(of: self)]
     }
 
     private func properties(_ correlationID: String?) -> AMQPProperties {
@@ -150,7 +150,7 @@ extension Settlement {
     ///
     /// - Parameters:
     ///   - took: the job's age at the end of the attempt.
-    ///   - slow: a job with a subject that took longer causes the event `usability.slow`.
+    ///   - slow: a job with a subject that took longer causes a `SubjectEvent` of the kind `slow`.
     package func events(
         _ job: Job, attempt: Int, worker: String, took: Duration, slow: Duration
     ) -> [AMQPMessage] {
@@ -169,8 +169,8 @@ extension Settlement {
         }
         guard let subject = job.subject else { return events }
         return events
-            + UsabilityEvent.Kind.kinds(of: self, slow: took > slow).map {
-                UsabilityEvent($0, job: job, subject: subject, attempt: attempt, took: took).message()
+            + SubjectEvent.Kind.kinds(of: self, slow: took > slow).map {
+                SubjectEvent($0, job: job, subject: subject, attempt: attempt, took: took).message()
             }
     }
 }

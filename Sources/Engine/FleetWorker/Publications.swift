@@ -54,7 +54,7 @@ extension Publication {
     ///
     /// - Parameters:
     ///   - finishedAt: nil if the job has not ended, such as before a retry.
-    ///   - slow: a job with a subject that took longer causes the event `usability.slow`.
+    ///   - slow: a job with a subject that took longer causes a `SubjectEvent` of the kind `slow`.
     package init(
         _ settled: SettledRun, finishedAt: String?, attempt: Int, _ waiters: [Waiter], worker: String, slow: Duration
     ) {

@@ -132,8 +132,8 @@ struct HandlerLimitTests {
 }
 
 /// Events about the users for whom jobs run.
-@Suite("Usability events", .timeLimit(.minutes(30)))
-struct UsabilityTests {
+@Suite("Events for the subject of a job", .timeLimit(.minutes(30)))
+struct SubjectEventTests {
     @Test("A job with a subject publishes whether it succeeded, was retried, failed or was slow")
     func events() async throws {
         let definition = Work.definition(

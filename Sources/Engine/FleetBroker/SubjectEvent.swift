@@ -3,7 +3,7 @@ import FleetModel
 
 /// An event in `gaia.events` for the person that a job is for. Use it to show people the state of their jobs, or to find jobs
 /// that make them wait. It is published only if the job has a subject.
-package struct UsabilityEvent: Sendable {
+package struct SubjectEvent: Sendable {
     package enum Kind: String, Sendable, CaseIterable {
         /// The job succeeded.
         case done
