@@ -150,7 +150,8 @@ let featureTargets: [Target] = [
     features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
 
     features.library(
-        "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics], texts: ["Queries"], isTestable: true),
+        "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", "CurlClient", metrics],
+        texts: ["Queries", "Schema"], isTestable: true),
     features.tests(
         "MemoryTests",
         [
@@ -159,7 +160,7 @@ let featureTargets: [Target] = [
             "PostgresClient", "TestSupport", metricsTestKit,
         ]),
 
-    features.library("UsabilityFeature", feature + [metrics], texts: ["Queries"], isTestable: true),
+    features.library("UsabilityFeature", feature + [metrics], texts: ["Queries", "Schema"], isTestable: true),
     features.tests(
         "UsabilityTests",
         ["FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
@@ -470,7 +471,7 @@ let package = Package(
                 "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetWeb",
                 "FleetObservability", "FleetTracing", "FleetDoctor", "FleetDashboard", "FleetProfiler", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "UsabilityFeature", "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
+                "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", "MemoryFeature", tracing,
                 "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems", "FleetHost",
             ]),
@@ -483,7 +484,7 @@ let package = Package(
             process + [
                 "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker",
                 "FleetStack", "FleetChaos",
-                "FleetLab", "APISubsystem", "FleetWeb", "UsabilityFeature", "CurlClient", arguments,
+                "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
             ], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
 

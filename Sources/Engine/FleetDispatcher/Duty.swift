@@ -2,6 +2,7 @@ import AMQPClient
 import FleetModel
 import FleetStore
 import Logging
+import PostgresClient
 
 /// A task that only the leading dispatcher performs. It runs during one term and ends by cancellation.
 package protocol Duty: Sendable {
@@ -20,6 +21,23 @@ package struct DutyContext: Sendable {
     package let publisher: AMQPPublisher
     package let record: LeadershipRecord
     package let logger: Logger
+}
+
+/// A duty whose rules are in SQL.
+package struct StatementDuty: Duty {
+    package let name: String
+    package let wakeUp = AsyncSignal()
+    private let statement: PostgresStatement
+    private let store: FleetStore
+
+    /// - Parameter statement: gets the term as `$1`. It returns the milliseconds until it is due again, or no row if the term is over.
+    package init(_ name: String, _ statement: PostgresStatement, store: FleetStore) {
+        (self.name, self.statement, self.store) = (name, statement, store)
+    }
+
+    package func round(term: Int64) async throws -> Duration {
+        .milliseconds(try await store.pool.execute(statement, [.int64(term)]).first?.get(0, as: Int.self) ?? 1_000)
+    }
 }
 
 /// The broker has not confirmed what a duty published. The next round publishes it again.

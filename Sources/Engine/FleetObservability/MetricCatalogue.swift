@@ -101,12 +101,5 @@ package enum MetricCatalogue {
         "gaia_process_output_bytes_total": "Bytes that programs wrote to standard output and standard error.",
         "gaia_process_strays_total": "Processes that outlived their program and were killed.",
         "gaia_process_runs_total": "Programs that ended, by outcome.",
-
-        // memory
-        "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
-        "gaia_memory_embeddings_total":
-            "Memories that were sent to the embedding service, by outcome: embedded or refused.",
-        // usability
-        "gaia_usability_events_total": "Events of learners, by outcome: stored, repeated, withheld or rejected.",
     ]
 }

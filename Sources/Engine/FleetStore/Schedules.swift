@@ -319,15 +319,3 @@ private struct UnknownCronWord: Error, CustomStringConvertible {
     let text: String
     var description: String { "this program does not know '\(text)' for a schedule; upgrade it" }
 }
-
-extension FleetStore {
-    /// Does the periodic work for classes, and returns the time until it is due again.
-    package func tickUsability(term: Int64) async throws -> Duration { try await tick(SQL.usabilityTick, term) }
-
-    /// Enqueues jobs that embed memories, and returns the time until it is due again.
-    package func tickMemory(term: Int64) async throws -> Duration { try await tick(SQL.memoryTick, term) }
-
-    private func tick(_ statement: PostgresStatement, _ term: Int64) async throws -> Duration {
-        .milliseconds(try await pool.execute(statement, [.int64(term)]).first?.get(0, as: Int.self) ?? 1_000)
-    }
-}

@@ -1,6 +1,8 @@
 import APISubsystem
+import ArgumentParser
 import CoreMetrics
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStore
@@ -16,8 +18,27 @@ package struct MemoryFeature: Feature {
             MemorySubsystem(try $0.settings.memoryStore(metrics: $0.metrics, pool: $0.pool))
         }
     ]
+    package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
+    package let metrics = [
+        "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
+        "gaia_memory_embeddings_total":
+            "Memories that were sent to the embedding service, by outcome: embedded or refused.",
+    ]
 
     package init() {}
+
+    /// Enqueues jobs that embed new memories, in batches. The rules are in `gaia.memory_tick`.
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
+        [StatementDuty(name, SQL.tick, store: context.store)]
+    }
+
+    package func tools(_ context: MCPContext) -> MCPToolSet? {
+        MCPToolSet(instructions: MemoryTools.instructions, tools: MemoryTools(context: context).tools)
+    }
+}
+
+extension Schema {
+    static let memory = Schema(name: "memory", tables: EmbeddedText.tables_sql, functions: [EmbeddedText.functions_sql])
 }
 
 extension FleetConfiguration {

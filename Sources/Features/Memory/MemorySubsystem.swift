@@ -13,7 +13,7 @@ import Metrics
 /// ```
 ///
 /// ``MemoryStore`` does the work for these jobs, for `gaia web` and for `gaia memory`. The rules for repeats, replacing, deleting
-/// and batches are SQL functions in memory-functions.sql.
+/// and batches are SQL functions in Schema/functions.sql.
 package struct MemorySubsystem: Subsystem {
     package let store: MemoryStore
 

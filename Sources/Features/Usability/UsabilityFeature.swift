@@ -1,4 +1,6 @@
+import ArgumentParser
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStore
@@ -13,6 +15,23 @@ package struct UsabilityFeature: Feature {
             UsabilitySubsystem(try $0.settings.settings(UsabilitySettings.self), metrics: $0.metrics, pool: $0.pool)
         }
     ]
+    package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]
+    package let demos: [any Demo.Type] = [ClassroomDemo.self]
+    package let metrics = [
+        "gaia_usability_events_total": "Events of learners, by outcome: stored, repeated, withheld or rejected."
+    ]
 
     package init() {}
+
+    /// Takes snapshots of classes, escalates alerts, and asks the workers to review silent learners. This is not a job, because it must
+    /// also happen while no worker runs. The rules are in `usability.tick`.
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
+        [StatementDuty(name, SQL.tick, store: context.store)]
+    }
+}
+
+extension Schema {
+    static let usability = Schema(
+        name: "usability", namespace: "usability", tables: EmbeddedText.tables_sql,
+        functions: [EmbeddedText.functions_sql])
 }

@@ -14,7 +14,7 @@ import Synchronization
 /// ```
 ///
 /// `Detector` decides, and ``UsabilityStore`` reads and writes. The rules for alerts, consent and retention are SQL functions in
-/// usability-functions.sql.
+/// Schema/functions.sql.
 package final class UsabilitySubsystem: Subsystem {
     /// How long `gaia status` mentions rejected events.
     private static let noticeTime: Duration = .seconds(300)

@@ -32,6 +32,8 @@ package protocol Feature: Sendable {
     var settings: [any SettingGroup.Type] { get }
     /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
     var commands: [any ParsableCommand.Type] { get }
+    /// Subcommands of `gaia-lab demo`.
+    var demos: [any Demo.Type] { get }
 
     /// Subsystems that `gaia worker` runs.
     var subsystems: [SubsystemFactory] { get }
@@ -57,6 +59,7 @@ extension Feature {
     package var schema: Schema? { nil }
     package var settings: [any SettingGroup.Type] { [] }
     package var commands: [any ParsableCommand.Type] { [] }
+    package var demos: [any Demo.Type] { [] }
     package var subsystems: [SubsystemFactory] { [] }
     package var jobTypes: [JobDefinition] { [] }
     package var topology: AMQPTopology { AMQPTopology() }

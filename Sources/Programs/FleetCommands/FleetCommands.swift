@@ -16,7 +16,7 @@ package enum FleetCommands {
         JobCommand.self,
         DeadCommand.self, PauseCommand.self, ResumeCommand.self, CronCommand.self, LockCommand.self, LimitCommand.self,
         TokenCommand.self,
-        MemoryCommand.self, UsabilityCommand.self, ServiceCommand.self, RouteCommand.self, KeyCommand.self,
+        ServiceCommand.self, RouteCommand.self, KeyCommand.self,
     ]
     private static let last: [any ParsableCommand.Type] = [
         StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self, TypesCommand.self,

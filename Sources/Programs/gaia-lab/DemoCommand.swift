@@ -1,4 +1,5 @@
 import AMQPClient
+import AllFeatures
 import ArgumentParser
 import FleetBroker
 import FleetCommands
@@ -24,7 +25,7 @@ struct DemoCommand: AsyncParsableCommand {
             results received.
 
             Exits with status 1 if a number is wrong.
-            """, subcommands: [DemoClassroom.self])
+            """, subcommands: Features.standard.all.flatMap(\.demos).map { $0.command })
 
     @Option(name: .long, help: "The number of jobs.")
     var jobs = 1_000

@@ -40,3 +40,8 @@ limit $4;
 -- name: vectorsSave
 -- $1 the key of the job, $2 ids, $3 their vectors, one after another
 select gaia.memory_save_vectors($1, $2, $3::float8[]::real[]);
+
+-- name: tick
+-- Enqueues jobs that embed memories. Returns the milliseconds until it is due again.
+-- $1 term
+select gaia.memory_tick() from gaia.leader where term = $1;

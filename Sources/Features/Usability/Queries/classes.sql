@@ -46,3 +46,13 @@ update usability.upkeep set pruned_at = now();
 -- Drops old events. Returns false if that is not possible now.
 -- $1 days
 select usability.drop_events(now() - make_interval(days => $1));
+
+-- name: tick
+-- Snapshots, escalation and the next review of learners. Returns the milliseconds until it is due again.
+-- $1 term
+select usability.tick() from gaia.leader where term = $1;
+
+-- name: demoAlerts
+-- The alerts that the demo has not printed yet. $1 the last printed id
+select a.id, m.name, a.item, a.score, (select string_agg(r ->> 'text', '; ') from jsonb_array_elements(a.reasons) r)
+from usability.alert a join usability.member m using (class, learner) where a.id > $1 order by a.id;

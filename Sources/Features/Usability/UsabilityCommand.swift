@@ -3,7 +3,6 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
-import UsabilityFeature
 
 /// `gaia usability …`
 struct UsabilityCommand: AsyncParsableCommand {
@@ -127,7 +126,7 @@ extension SettingsOptions {
     ) async throws {
         try await report {
             try await load().withStore("gaia usability", statementTimeout: statementTimeout) { store in
-                try await store.requireSchema()
+                try await store.requireSchema([.engine, .usability])
                 try await body(UsabilityStore(pool: store.pool))
             }
         }

@@ -3,8 +3,8 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetStore
 import Foundation
-import MemoryFeature
 
 extension SearchParameters.Mode: ExpressibleByArgument {}
 
@@ -219,7 +219,7 @@ extension SettingsOptions {
             let loaded = try load()
             // Dropping a model can delete millions of rows.
             try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
-                try await ledger.requireSchema()
+                try await ledger.requireSchema([.engine, .memory])
                 let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true) { ledger.pool }
                 var failure: (any Error)?
                 do { try await body(store) } catch { failure = error }

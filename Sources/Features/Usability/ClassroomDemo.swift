@@ -1,14 +1,13 @@
 import ArgumentParser
-import FleetCommands
 import FleetHost
-import FleetLab
 import FleetModel
+import FleetStore
+import FleetWeb
 import Foundation
 import PostgresClient
-import UsabilityFeature
 
 /// `./gaia demo classroom`
-struct DemoClassroom: AsyncParsableCommand {
+struct ClassroomDemo: Demo {
     static let configuration = CommandConfiguration(
         commandName: "classroom", abstract: "Watch a simulated class as its teacher.",
         discussion: """
@@ -30,45 +29,32 @@ struct DemoClassroom: AsyncParsableCommand {
         "Jonas": (4, [.error, .hint, .hint, .error, .hint, .hint, .error, .hint]),
         "Priya": (10, [.attempt, .error, .undo, .error, .help]),
     ]
-    private static let alerts = PostgresStatement(
-        name: "demo-alerts",
-        sql: """
-            select a.id, m.name, a.item, a.score, (select string_agg(r ->> 'text', '; ') from jsonb_array_elements(a.reasons) r)
-            from usability.alert a join usability.member m using (class, learner) where a.id > $1 order by a.id
-            """)
 
     func validate() throws {
         if !(1...86_400).contains(seconds ?? 1) { throw ValidationError("--seconds must be from 1 to 86400") }
     }
 
-    func run() async throws {
-        try await report {
-            try await endingOnSignal {
-                // Ctrl-C is the normal end, whichever call it interrupts.
-                try await ClassroomFleet.use { room in
-                    do { try await teach(room) } catch _ where Task.isCancelled {}
-                }
-            }
-            Terminal.error("The servers are stopped and their files are removed.")
-        }
-    }
-
-    private func teach(_ room: ClassroomFleet) async throws {
-        try await room.store.setClass(Self.classID, title: "Maths 7b", teacher: ClassroomFleet.teacher)
+    func run(in fleet: DemoFleet) async throws {
+        let (teacher, token) = ("teacher", AccessSecret.random())
+        _ = try await fleet.store.addAccessToken(
+            teacher, hash: AccessSecret.hash(token), subsystems: [], role: .teacher)
+        try await UsabilityStore(pool: fleet.store.pool).setClass(Self.classID, title: "Maths 7b", teacher: teacher)
         let begin = Date()
         var due = Self.firstLesson(at: begin)[...]
-        func takeDue() -> [LearnerEvent] {
+        func sendDue() async throws {
             let events = due.prefix { $0.at <= Date() }
             due = due.dropFirst(events.count)
-            return Array(events)
+            if events.isEmpty { return }
+            try await fleet.enqueue(
+                Job(RecordParameters(app: "gaia-lab", events: Array(events)), key: UUID().uuidString))
         }
-        try await room.send(takeDue())
+        try await sendDue()
         Progress.shared.clear()
         Terminal.print(
             """
             30 simulated learners are working on fractions. Open the teacher's page:
 
-              http://127.0.0.1:\(room.port)/#token=\(room.teacherToken)
+              http://127.0.0.1:\(fleet.port)/#token=\(token)
 
             Alerts also appear here. The page drops one when the learner recovers. Press Ctrl-C to stop.
 
@@ -80,8 +66,8 @@ struct DemoClassroom: AsyncParsableCommand {
                 lessons += 1
                 due = Self.lesson(lessons, start: Date())[...]
             }
-            try await room.send(takeDue())
-            for row in try await room.pool.execute(Self.alerts, [.int64(printed)]) {
+            try await sendDue()
+            for row in try await fleet.store.pool.execute(SQL.demoAlerts, [.int64(printed)]) {
                 printed = try row.get(0)
                 let (name, item, reasons): (String, String, String) = try (row.get(1), row.get(2), row.get(4))
                 let time = String(format: "%4.0f s", Date().timeIntervalSince(begin))

@@ -1,16 +1,12 @@
-import CurlClient
 import FleetHost
 import FleetModel
-import FleetWeb
-import MemoryFeature
 
 /// The tools for memories, as the model sees them. Sessions with the same access token share their memories.
 struct MemoryTools: Sendable {
-    let client: PullClient
+    let context: MCPContext
+
     /// The user that the memories belong to.
-    let user: String
-    /// The name of this session.
-    let session: String
+    private var user: String { context.project }
 
     static let instructions = """
         Before you start a task, call recall: other sessions may have learned something about it. Call remember for what the next \
@@ -22,11 +18,7 @@ struct MemoryTools: Sendable {
     private static let ids = 1...1 << 53
 
     private func send(_ method: String, _ path: String, _ body: [String: JSONValue]? = nil) async throws -> JSONValue {
-        do {
-            return try await client.send(path, body.map { Array(JSONValue.object($0).text().utf8) }, method: method)
-        } catch is CurlError {
-            throw MCPTool.Failure("The fleet is not available. Go on with your work, and repeat this call later.")
-        }
+        try await context.send(method, path, body.map { Array(JSONValue.object($0).text().utf8) })
     }
 
     private var remember: MCPTool {
@@ -43,7 +35,7 @@ struct MemoryTools: Sendable {
         ) { arguments in
             var body: [String: JSONValue] = [
                 "user": .string(user), "content": .string(try arguments.string("content") ?? ""),
-                "session": .string(session),
+                "session": .string(context.client),
             ]
             body["replaces"] = try arguments.integer("replaces", Self.ids).map { .number(Double($0)) }
             let answer = try await send("POST", "/memories", body)

@@ -3,7 +3,6 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import Foundation
-import UsabilityFeature
 
 extension UsabilityCommand {
     struct Evaluate: AsyncParsableCommand {
