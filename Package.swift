@@ -121,7 +121,7 @@ let process: [Target.Dependency] = [
 
 /// What features are made of.
 let feature: [Target.Dependency] =
-    process + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", arguments]
+    process + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages", "FleetStatus", arguments]
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
@@ -146,7 +146,7 @@ let featureTargets: [Target] = [
         texts: ["haproxy.cfg"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("DashboardFeature", feature + ["FleetDashboard"]),
+    features.library("DashboardFeature", feature + ["FleetDoctor"]),
     features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
 
     features.library(
@@ -160,7 +160,7 @@ let featureTargets: [Target] = [
             "PostgresClient", "TestSupport", metricsTestKit,
         ]),
 
-    features.library("UsabilityFeature", feature + [metrics], texts: ["Queries", "Schema"], isTestable: true),
+    features.library("UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
     features.tests(
         "UsabilityTests",
         ["FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
@@ -309,10 +309,14 @@ let package = Package(
             ],
             texts: ["openapi.json", "Live/gaia-live.js"]),
         web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
+        web.library(
+            "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
+            texts: ["Assets"]),
         engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
 
+        web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
         engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
         engine.tests(
             "FleetObservabilityTests",
@@ -404,15 +408,11 @@ let package = Package(
             isTestable: true),
         operations.library(
             "FleetDoctor",
-            ["FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", "CurlClient", log],
+            ["FleetModel", "FleetBroker", "FleetStore", "FleetStatus", "AMQPClient", "PostgresClient", log],
             texts: ["Queries"], isTestable: true),
         operations.library(
-            "FleetDashboard",
-            [
-                "FleetModel", "FleetBroker", "FleetStore", "FleetDoctor", "AMQPClient", "PostgresClient", log,
-                "FleetWeb", "UsabilityFeature", lifecycle,
-                .product(name: "UnixSignals", package: "swift-service-lifecycle"),
-            ], texts: ["Web/Assets"], isTestable: true),
+            "FleetStatus",
+            process + ["CurlClient", .product(name: "UnixSignals", package: "swift-service-lifecycle")], isTestable: true),
 
         operations.tests("FleetProfilerTests", ["FleetProfiler", "CProfiler", "CProfilerSignals", "TestSupport"]),
         operations.tests(
@@ -425,10 +425,10 @@ let package = Package(
         operations.tests(
             "FleetDoctorTests",
             [
-                "FleetDoctor", "FleetBroker", "FleetModel", "FleetStore", "AMQPClient", "PostgresClient", "FleetStack",
+                "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore", "AMQPClient", "PostgresClient", "FleetStack",
                 "FleetTestKit", "FleetWorker", "FleetDispatcher", "TestSupport",
             ]),
-        operations.tests("FleetDashboardTests", ["FleetDashboard", "FleetStore", "FleetBroker"]),
+        operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore", "FleetBroker"]),
 
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
@@ -454,7 +454,7 @@ let package = Package(
         host.library(
             "FleetHost",
             process + [
-                "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "GAIAFleetMonitoring", "FleetObservability",
+                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "GAIAFleetMonitoring", "FleetObservability",
                 "FleetTracing",
                 "FleetWeb", "CLinux", arguments, tracing,
             ]),
@@ -469,7 +469,7 @@ let package = Package(
             "FleetCommands",
             process + [
                 "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetWeb",
-                "FleetObservability", "FleetTracing", "FleetDoctor", "FleetDashboard", "FleetProfiler", "APISubsystem",
+                "FleetObservability", "FleetTracing", "FleetDoctor", "FleetStatus", "FleetPages", "FleetProfiler", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", "MemoryFeature", tracing,

@@ -2,12 +2,15 @@ import PostgresClient
 
 /// The access token of a person, for the dashboard.
 package struct DashboardUser: Sendable {
-    package enum Role: String, Sendable, CaseIterable {
+    /// Features can add roles.
+    package struct Role: Sendable, Hashable {
         /// Can see the fleet, but change nothing.
-        case viewer
-        case `operator`
-        /// Sees only their own classes, and answers their alerts.
-        case teacher
+        package static let viewer = Role(rawValue: "viewer")
+        package static let `operator` = Role(rawValue: "operator")
+
+        package let rawValue: String
+
+        package init(rawValue: String) { self.rawValue = rawValue }
     }
 
     package let id: Int64
@@ -33,10 +36,8 @@ extension FleetStore {
     /// Finds a token by its id or its hash. Tokens of pull workers are not found.
     package func dashboardUser(id: Int64? = nil, hash: String? = nil) async throws -> DashboardUser? {
         let values: [PostgresValue] = [id.map { .int64($0) } ?? .null, hash.map { .text($0) } ?? .null]
-        // A role of a newer release gives no access here.
-        guard let row = try await pool.execute(SQL.tokenPerson, values).first,
-            let role = DashboardUser.Role(rawValue: try row.get("role"))
-        else { return nil }
+        guard let row = try await pool.execute(SQL.tokenPerson, values).first else { return nil }
+        let role = DashboardUser.Role(rawValue: try row.get("role"))
         return try DashboardUser(id: row.get("id"), name: row.get("name"), role: role, hash: row.get("hash"))
     }
 

@@ -1,11 +1,14 @@
-import FleetDashboard
+import FleetConfiguration
 import FleetHost
-import FleetModel
+import FleetPages
 
 /// Pages for the people who run the fleet.
 package struct DashboardFeature: Feature {
     package let name = "dashboard"
-    package let settings: [any SettingGroup.Type] = [DashboardSettings.self]
 
     package init() {}
+
+    package func pages(_ setup: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        Dashboard(setup).part
+    }
 }

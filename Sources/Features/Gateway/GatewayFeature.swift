@@ -1,5 +1,7 @@
+import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStore
 import FleetWeb
 
@@ -10,4 +12,8 @@ package struct GatewayFeature: Feature {
     package let settings: [any SettingGroup.Type] = [RegistrySettings.self, GatewaySettings.self]
 
     package init() {}
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        PagePart(routes: [ServicesPage.route])
+    }
 }

@@ -5,6 +5,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStore
 import PostgresClient
 
@@ -26,6 +27,13 @@ package struct MemoryFeature: Feature {
     ]
 
     package init() {}
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        var part = PagePart()
+        // The payloads of these jobs are data about people.
+        part.privateTypes = ["memory"]
+        return part
+    }
 
     /// Enqueues jobs that embed new memories, in batches. The rules are in `gaia.memory_tick`.
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {

@@ -3,6 +3,8 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetPages
+import FleetStatus
 import FleetStore
 import FleetWeb
 
@@ -18,4 +20,14 @@ package struct PullWorkersFeature: Feature {
     package init() {}
 
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }
+
+    package var faults: [Fault] { [.offersStuck, .sessionWaiting] }
+
+    package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
+        PullStatus(affinityWait: try settings.settings(PullSettings.self).affinityWait)
+    }
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        PullPages.part
+    }
 }

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStore
 
 /// Finds learners who struggle, and shows them to their teacher.
@@ -22,6 +23,12 @@ package struct UsabilityFeature: Feature {
     ]
 
     package init() {}
+
+    package var roles: [PageRole] { [ClassPages.role] }
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        ClassPages.part
+    }
 
     /// Takes snapshots of classes, escalates alerts, and asks the workers to review silent learners. This is not a job, because it must
     /// also happen while no worker runs. The rules are in `usability.tick`.

@@ -3,6 +3,8 @@ import ArgumentParser
 import FleetConfiguration
 import FleetDispatcher
 import FleetModel
+import FleetPages
+import FleetStatus
 import FleetStore
 import ServiceLifecycle
 
@@ -43,7 +45,15 @@ package protocol Feature: Sendable {
     var topology: AMQPTopology { get }
     /// The `HELP` line of each of its metrics, by name.
     var metrics: [String: String] { get }
+    /// The problems that `gaia doctor` can find in it. Its ``status(_:)`` reports them as alarms.
+    var faults: [Fault] { get }
+    /// Roles of people who can open only some of its pages.
+    var roles: [PageRole] { get }
 
+    /// Its alarms, and its part in `gaia status`, `gaia top` and `gaia job explain`.
+    func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
+    /// Its pages, actions and assets in `gaia web`.
+    func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart?
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
@@ -64,6 +74,10 @@ extension Feature {
     package var jobTypes: [JobDefinition] { [] }
     package var topology: AMQPTopology { AMQPTopology() }
     package var metrics: [String: String] { [:] }
+    package var faults: [Fault] { [] }
+    package var roles: [PageRole] { [] }
+    package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
+    package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }

@@ -5,6 +5,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetModel
 import FleetObservability
+import FleetPages
 import FleetStore
 import FleetWeb
 import Foundation
@@ -47,7 +48,8 @@ package struct Features: Sendable {
 
     /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
     package var settings: [any SettingGroup.Type] {
-        [FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self] + builtInSettings + all.flatMap(\.settings)
+        [FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self, PageSettings.self] + builtInSettings
+            + all.flatMap(\.settings)
     }
 
     /// Reads the settings of this program, as ``FleetConfiguration/load(_:groups:)`` does, and turns features off as they say.

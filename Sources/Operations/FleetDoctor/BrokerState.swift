@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetStatus
 
 /// A snapshot of the broker. Without the management plugin, the properties that only it knows are nil.
 struct BrokerState: Sendable {

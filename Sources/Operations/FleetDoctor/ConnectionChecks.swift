@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 
 /// Checks of the connections between machines: encryption and clocks.
 enum ConnectionChecks {

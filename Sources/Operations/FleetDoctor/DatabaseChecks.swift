@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 import FleetStore
 
 /// Checks of the database: schema, durability, load and roles.

@@ -1,3 +1,4 @@
+import FleetStatus
 import FleetStore
 import Foundation
 import Logging
@@ -6,9 +7,10 @@ import PostgresClient
 /// Reads the state of the database in read-only transactions.
 struct DatabaseProbe: Sendable {
     private let configuration: PostgresConfiguration
+    private let parts: StatusParts
     private let logger: Logger
 
-    init(_ configuration: PostgresConfiguration, logger: Logger) {
+    init(_ configuration: PostgresConfiguration, parts: StatusParts, logger: Logger) {
         var readOnly = configuration
         readOnly.poolSize = 1
         readOnly.applicationName = "gaia doctor"
@@ -17,7 +19,7 @@ struct DatabaseProbe: Sendable {
         // Fail soon, because somebody is waiting at the terminal.
         readOnly.acquireTimeout = min(readOnly.acquireTimeout, .seconds(10))
         self.configuration = readOnly
-        self.logger = logger
+        (self.parts, self.logger) = (parts, logger)
     }
 
     /// - Parameter notChecked: receives a line for each thing that this role cannot read.
@@ -39,7 +41,7 @@ struct DatabaseProbe: Sendable {
         let store = FleetStore(pool: pool)
         // Not at login: libpq would take the server for a standby. This also opens the connection before the clock is measured.
         try await pool.execute(SQL.readOnly)
-        let schema = try await store.schemaStatus()
+        let schema = try await store.schemaStatus(parts.schemas)
         var state = DatabaseState(
             target: configuration.target, server: try await readServer(pool, &notChecked), schema: schema)
         state.standbys = try await readStandbys(pool, &notChecked)
@@ -49,7 +51,11 @@ struct DatabaseProbe: Sendable {
         if state.server.isStandby {
             notChecked.append("workers and dispatchers: a standby cannot tell which of them run")
         } else {
-            state.fleet = try await readFleet(pool, store)
+            var fleet = try await LedgerSnapshot(reading: store, parts)
+            fleet.workers.removeAll { $0.state != "live" || $0.leaseMilliseconds <= 0 }
+            state.fleet = fleet
+            state.longestRuns = Dictionary(
+                try await store.jobTypes().map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
         }
         return state
     }
@@ -99,29 +105,5 @@ struct DatabaseProbe: Sendable {
                 name: try row.get("name"), part: try row.get("part"), wide: try row.get("wide"),
                 missing: try row.get("missing"), commitsAsynchronously: try row.get("commits_loosely"))
         }
-    }
-
-    private func readFleet(_ pool: PostgresPool, _ store: FleetStore) async throws -> DatabaseState.Fleet {
-        let leader = try await store.leader()
-        let overdue = try await pool.execute(SQL.overdue).single()
-        let types = try await store.jobTypes()
-        let live = try await store.workers().filter { $0.state == "live" && $0.leaseMilliseconds > 0 }
-        let overview = try await store.overview()
-        return DatabaseState.Fleet(
-            workers: live.filter { $0.mode == .push }.map {
-                DatabaseState.Worker(
-                    name: $0.name, subsystems: $0.subsystems,
-                    stalledSeconds: $0.load.compactMap(\.stalledSeconds).max(),
-                    notices: $0.load.flatMap(\.notices))
-            },
-            subsystems: try await store.knownTypes().subsystems,
-            longestRuns: Dictionary(types.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max),
-            leader: leader.flatMap { $0.leads ? $0.name : nil }, pauses: try await store.pauses().map(\.scope),
-            overdue: Int(try overdue.get("deliveries", as: Int64.self)),
-            overdueFor: .seconds(try overdue.get("oldest_s", as: Double.self)),
-            webs: live.filter { $0.mode == .intake }.map(\.name),
-            asking: live.filter { $0.pullStatus == "waiting" }.map(\.name),
-            pullWorkers: live.count { $0.mode == .pull }, pullSubsystems: Set(overview.pulled.keys),
-            stuck: overview.stuck)
     }
 }

@@ -1,3 +1,4 @@
+import FleetStatus
 import FleetStore
 
 /// A snapshot of the database.
@@ -10,7 +11,9 @@ struct DatabaseState: Sendable {
     var roles: [Role] = []
     var standbys: [Standby] = []
     /// Nil without a current schema, and on a standby.
-    var fleet: Fleet?
+    var fleet: LedgerSnapshot?
+    /// The longest timeout of an attempt, by subsystem, for types that workers have registered.
+    var longestRuns: [String: Duration] = [:]
 
     struct Server: Sendable {
         /// The value of `server_version_num`: 150008 is 15.8.
@@ -60,44 +63,12 @@ struct DatabaseState: Sendable {
         var commitsAsynchronously = false
     }
 
-    /// The workers and dispatchers, according to the ledger.
-    struct Fleet: Sendable {
-        /// Live Swift workers.
-        var workers: [Worker]
-        /// All subsystems that the ledger knows.
-        var subsystems: Set<String> = []
-        /// The longest timeout of an attempt, by subsystem, for types that workers have registered.
-        var longestRuns: [String: Duration] = [:]
-        /// The current leader.
-        var leader: String?
-        /// Paused types and subsystems; ``Pauses/fleet`` for the whole fleet.
-        var pauses: [String] = []
-        /// The number of overdue deliveries, and for how long the first has been due.
-        var overdue = 0
-        var overdueFor: Duration = .zero
-        /// The names of live `gaia web` processes, and of the sessions that wait for a person.
-        var webs: [String] = []
-        var asking: [String] = []
-        var pullWorkers = 0
-        var pullSubsystems: Set<String> = []
-        var stuck: [StuckOffers] = []
-    }
-
-    struct Worker: Sendable {
-        var name: String
-        var subsystems: [String]
-        /// For how many seconds it has had jobs and free slots, but claimed none; nil if it works normally.
-        var stalledSeconds: Int?
-        /// Problems that its subsystems report.
-        var notices: [String] = []
-    }
-
     var schemaText: String {
         switch schema {
-        case .current(let version): "schema version \(version)"
-        case .behind(version: 0, _): "no schema"
-        case .behind(let version, let needed): "schema version \(version) of \(needed)"
-        case .ahead(let version, let known): "schema version \(version), newer than \(known)"
+        case .current: "schema is current"
+        case .empty: "no schema"
+        case .behind: "schema is out of date"
+        case .ahead: "schema is newer than this program"
         }
     }
 }

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStatus
 
 /// A snapshot of a deployment, and what the fleet needs.
 struct Deployment: Sendable {
@@ -16,7 +17,7 @@ struct Deployment: Sendable {
             TopologyChecks.findings(self) + QueueChecks.findings(self) + PermissionChecks.findings(self)
             + NodeChecks.findings(self) + ConnectionChecks.findings(self) + FleetChecks.findings(self)
             + DatabaseChecks.findings(self)
-        return Level.allCases.flatMap { level in all.filter { $0.fault.level == level } }
+        return Fault.Level.allCases.flatMap { level in all.filter { $0.fault.level == level } }
     }
 
     /// The servers and the fleet that were checked, one line each.
@@ -35,12 +36,11 @@ struct Deployment: Sendable {
             )
         }
         if let fleet = database?.fleet {
-            let count = fleet.workers.count
-            let leader = fleet.leader.map { "leader \($0)" } ?? "no leader"
-            let pull =
-                fleet.pullWorkers == 0 ? "" : ", \(fleet.pullWorkers) pull worker\(fleet.pullWorkers == 1 ? "" : "s")"
-            let web = fleet.webs.isEmpty ? "" : ", \(fleet.webs.count) gaia web"
-            lines.append("fleet     \(count) \(count == 1 ? "worker" : "workers")\(pull)\(web), \(leader)")
+            let (count, webs) = (fleet.workers.count(where: \.isDirect), fleet.workers.count(where: \.isRelay))
+            var parts = ["\(count) \(count == 1 ? "worker" : "workers")"] + fleet.reports.compactMap(\.summary)
+            if webs > 0 { parts.append("\(webs) gaia web") }
+            parts.append(fleet.overview.leader.map { "leader \($0.name)" } ?? "no leader")
+            lines.append("fleet     \(parts.joined(separator: ", "))")
         }
         return lines
     }
@@ -49,15 +49,28 @@ struct Deployment: Sendable {
 /// What the fleet needs from a deployment.
 struct Needs: Sendable {
     let topology: AMQPTopology
+    /// The subsystems that `gaia web` serves in every fleet.
+    let webSubsystems: [String]
+    let featureQueues: [String]
     /// The longest timeout of an attempt, by subsystem.
     var longestRuns: [String: Duration]
     var thresholds: Thresholds
 
     init(
-        subsystems: Set<String>, hasWeb: Bool = false, longestRuns: [String: Duration] = [:],
+        subsystems: Set<String>, hasWeb: Bool = false, parts: StatusParts = StatusParts(),
+        longestRuns: [String: Duration] = [:],
         thresholds: Thresholds = Thresholds()
     ) {
-        topology = FleetBroker.topology(subsystems: subsystems, live: hasWeb)
+        var topology = FleetBroker.topology(subsystems: subsystems)
+        // Only gaia web uses what the features add, and it declares that itself.
+        if hasWeb {
+            topology.exchanges += parts.topology.exchanges
+            topology.queues += parts.topology.queues
+            topology.bindings += parts.topology.bindings
+        }
+        self.topology = topology
+        webSubsystems = parts.all.flatMap(\.webSubsystems)
+        featureQueues = parts.topology.queues.map(\.name)
         self.longestRuns = longestRuns
         self.thresholds = thresholds
     }

@@ -1,3 +1,5 @@
+import FleetStatus
+
 /// A fault in one place.
 package struct Finding: Sendable, Hashable {
     package let fault: Fault
@@ -14,12 +16,4 @@ package struct Finding: Sendable, Hashable {
         self.message = message
         self.remedy = remedy
     }
-}
-
-/// The severity of a fault.
-package enum Level: String, Sendable, CaseIterable {
-    /// Jobs are lost or stuck, or will be soon.
-    case error
-    /// The fleet works, but is less safe than it could be, or will soon run into a limit.
-    case warning
 }

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetStatus
 import FleetStore
 import Logging
 import PostgresClient
@@ -33,7 +34,8 @@ package struct FleetDoctor: Sendable {
 
         var database: DatabaseState?
         do {
-            database = try await DatabaseProbe(configuration.database, logger: logger).read(&notChecked)
+            database = try await DatabaseProbe(configuration.database, parts: configuration.parts, logger: logger).read(
+                &notChecked)
         } catch {
             unreachable.append("the database: \(error); check database.url (GAIA_DATABASE_URL)")
         }
@@ -41,8 +43,9 @@ package struct FleetDoctor: Sendable {
         // Other services can have job types that this program does not know. The ledger has them.
         let needs = Needs(
             subsystems: Set(configuration.subsystems).union(database?.fleet?.subsystems ?? []),
-            hasWeb: database?.fleet?.webs.isEmpty == false,
-            longestRuns: configuration.longestRuns.merging(database?.fleet?.longestRuns ?? [:], uniquingKeysWith: max),
+            hasWeb: database?.fleet?.workers.contains(where: \.isRelay) == true,
+            parts: configuration.parts,
+            longestRuns: configuration.longestRuns.merging(database?.longestRuns ?? [:], uniquingKeysWith: max),
             thresholds: configuration.thresholds)
 
         var broker: BrokerState?

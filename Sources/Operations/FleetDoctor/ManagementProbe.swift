@@ -1,3 +1,4 @@
+import FleetStatus
 import Foundation
 
 /// What the management plugin knows about one virtual host and the broker.

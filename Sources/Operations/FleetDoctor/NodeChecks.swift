@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 
 /// Checks of the broker's nodes: version, alarms, cluster and consumer timeout.
 enum NodeChecks {
@@ -113,10 +114,11 @@ enum NodeChecks {
 
     /// Only subsystems with a worker matter. Without data from the ledger, all subsystems are checked.
     private static func isServed(_ subsystem: String, _ deployment: Deployment) -> Bool {
-        // The message of an offered job is acknowledged at once.
-        if deployment.database?.fleet?.pullSubsystems.contains(subsystem) ?? (subsystem == "session") { return false }
-        guard let fleet = deployment.database?.fleet, !fleet.workers.isEmpty else { return true }
-        return fleet.workers.contains { $0.subsystems.contains(subsystem) }
+        // gaia web acknowledges a message at once.
+        guard let fleet = deployment.database?.fleet else { return !deployment.needs.webSubsystems.contains(subsystem) }
+        if fleet.backlog(of: subsystem) != nil { return false }
+        let workers = fleet.workers.filter(\.isDirect)
+        return workers.isEmpty || workers.contains { $0.subsystems.contains(subsystem) }
     }
 
     private static func timeout(

@@ -1,17 +1,18 @@
 import FleetBroker
 import FleetModel
+import FleetStatus
 
 /// Checks whether each broker user has exactly the permissions of its role.
 ///
 /// The role of a user is known from its consumers or from its name. A consumer of a job queue is a worker, a consumer of
-/// `gaia.enqueue` is a dispatcher, and a consumer for a pull subsystem is `gaia web`.
+/// `gaia.enqueue` is a dispatcher, and a consumer for a subsystem with a ``Backlog`` is `gaia web`.
 /// A user whose name ends in `-worker` is for workers.
 enum PermissionChecks {
     typealias Role = BrokerDefinitions.Role
 
     static func findings(_ deployment: Deployment) -> [Finding] {
         guard let broker = deployment.broker else { return [] }
-        let atWork = rolesAtWork(broker, pulled: deployment.database?.fleet?.pullSubsystems)
+        let atWork = rolesAtWork(broker, deployment.database?.fleet)
         var findings = shared(atWork)
         for user in broker.users ?? [] {
             let roles = atWork[user.name, default: []].union(role(named: user.name).map { [$0] } ?? [])
@@ -29,8 +30,8 @@ enum PermissionChecks {
 
     // MARK: Roles
 
-    /// - Parameter pulled: the pull subsystems. If they are unknown, a user with a wait queue counts as `gaia web`.
-    private static func rolesAtWork(_ broker: BrokerState, pulled: Set<String>?) -> [String: Set<Role>] {
+    /// Without data from the ledger, a user with a wait queue counts as `gaia web`.
+    private static func rolesAtWork(_ broker: BrokerState, _ fleet: LedgerSnapshot?) -> [String: Set<Role>] {
         let waiting = Set((broker.consumers ?? []).filter { $0.queue.hasPrefix(FleetBroker.waitPrefix) }.map(\.user))
         var roles: [String: Set<Role>] = [:]
         for consumer in broker.consumers ?? [] {
@@ -38,7 +39,8 @@ enum PermissionChecks {
                 roles[consumer.user, default: []].insert(.dispatcher)
             } else if consumer.queue.hasPrefix(FleetBroker.jobsQueue("")) {
                 let isWeb =
-                    pulled?.contains(FleetBroker.subsystem(ofQueue: consumer.queue)) ?? waiting.contains(consumer.user)
+                    fleet.map { $0.backlog(of: FleetBroker.subsystem(ofQueue: consumer.queue)) != nil }
+                    ?? waiting.contains(consumer.user)
                 roles[consumer.user, default: []].insert(isWeb ? .web : .worker)
             }
         }
@@ -71,7 +73,7 @@ enum PermissionChecks {
             let excess = granted.filter { !allowed.contains($0) }
             if !excess.isEmpty { wide.append("\(aspect.rawValue) \(Self.list(excess))") }
             let lacking = roles.filter(\.needsAll).flatMap { role in
-                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role), $0) }, granted)
+                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role), $0) }, granted, needs)
             }
             if !lacking.isEmpty { missing.append("\(aspect.rawValue) \(Self.list(lacking))") }
         }
@@ -98,14 +100,16 @@ enum PermissionChecks {
     }
 
     /// The needed names that a user has no permission for. A worker can be restricted to the queues of some subsystems.
-    private static func lacks(_ role: Role, _ aspect: Aspect, _ needed: [String], _ granted: [String]) -> [String] {
+    private static func lacks(_ role: Role, _ aspect: Aspect, _ needed: [String], _ granted: [String], _ needs: Needs)
+        -> [String]
+    {
         if role == .worker, aspect == .read {
             return needed.contains { granted.contains($0) } ? [] : ["gaia.jobs.*"]
         }
         if role == .web, aspect != .write {
-            // It can be restricted to the queues of pull subsystems.
+            // It can be restricted to the queues that it consumes.
             let queues = needed.filter {
-                $0 == FleetBroker.jobsQueue(SessionTask.type.subsystem) || $0 == FleetBroker.liveStream
+                needs.webSubsystems.map(FleetBroker.jobsQueue).contains($0) || needs.featureQueues.contains($0)
             }
             return (queues + [FleetBroker.waitPrefix + "x"]).filter { !granted.contains($0) }
         }

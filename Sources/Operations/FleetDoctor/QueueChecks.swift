@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetStatus
 
 /// Checks whether queues are safe: dead-lettering, delivery limits, length limits and replicas. Each property can be an argument
 /// of the queue or come from a policy.

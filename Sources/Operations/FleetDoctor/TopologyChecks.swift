@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetStatus
 
 /// Checks whether exchanges, queues and bindings exist and have the right type. If one is missing, the problems that this causes
 /// are not reported as well: one cause, one finding.

@@ -1,9 +1,9 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
 import PostgresClient
 

@@ -1,13 +1,21 @@
-import AMQPClient
 import ArgumentParser
 import FleetConfiguration
 import FleetDoctor
 import FleetHost
 import FleetModel
+import FleetStatus
 import Foundation
 import ProcessSubsystem
 
-extension Fault: ExpressibleByArgument {}
+extension Fault: ExpressibleByArgument {
+    /// Includes the faults of features that are off, so that a script works with any settings.
+    static var all: [Fault] { ofEngine + Features.ofProgram.all.flatMap(\.faults) }
+
+    package init?(argument: String) {
+        guard let fault = Self.all.first(where: { $0.code == argument }) else { return nil }
+        self = fault
+    }
+}
 
 /// `gaia doctor`
 struct DoctorCommand: AsyncParsableCommand {
@@ -64,27 +72,18 @@ struct DoctorCommand: AsyncParsableCommand {
         return DoctorConfiguration(
             amqp: amqp, database: try loaded.database("gaia doctor"),
             management: try loaded.management(fallback: amqp),
-            subsystems: loaded.features.subsystems + subsystems.others, longestRuns: runs)
+            subsystems: loaded.features.subsystems + subsystems.others, longestRuns: runs,
+            parts: try loaded.statusParts())
     }
 
     private func listFaults() throws {
         if json {
-            let faults = Fault.allCases.map { ["code": $0.code, "level": $0.level.rawValue, "meaning": $0.summary] }
+            let faults = Fault.all.map { ["code": $0.code, "level": $0.level.rawValue, "meaning": $0.summary] }
             return Terminal.print(try Terminal.json(faults))
         }
         Terminal.print(
             Terminal.table(
-                ["code", "level", "meaning"], Fault.allCases.map { [$0.code, $0.level.rawValue, $0.summary] }))
-    }
-}
-
-extension FleetConfiguration {
-    /// The address of the broker's management plugin; nil if none is configured.
-    func management(fallback: AMQPConfiguration) throws -> ManagementAddress? {
-        guard let managementURL else { return nil }
-        do { return try ManagementAddress(url: managementURL, fallback: fallback) } catch {
-            throw ConfigurationError("management.url", "\(error)")
-        }
+                ["code", "level", "meaning"], Fault.all.map { [$0.code, $0.level.rawValue, $0.summary] }))
     }
 }
 
@@ -160,7 +159,7 @@ struct DoctorReportView: Encodable {
         guard !findings.isEmpty else {
             return unreachable.isEmpty ? "no problems found" : "no problems found in what could be checked"
         }
-        let errors = findings.count { $0.level == Level.error.rawValue }
+        let errors = findings.count { $0.level == Fault.Level.error.rawValue }
         let warnings = findings.count - errors
         return [(errors, "error"), (warnings, "warning")].filter { $0.0 > 0 }
             .map { "\($0) \($1)\($0 == 1 ? "" : "s")" as PrintableText }.joined(separator: ", ")

@@ -2,11 +2,10 @@ import AMQPClient
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
-import FleetWeb
 import Foundation
 
 extension JobCommand {
@@ -57,7 +56,7 @@ private struct JobFinder {
     private var explainer: JobExplainer {
         get throws {
             JobExplainer(
-                store: session.store, affinityWait: try session.settings.settings(PullSettings.self).affinityWait
+                store: session.store, parts: try session.settings.statusParts()
             ) { [session] name in
                 let status = try await session.broker.queueStatus(name)
                 return BrokerSnapshot.Queue(name: name, ready: status?.messages, consumers: status?.consumers)

@@ -1,8 +1,8 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
 
 /// `gaia job`

@@ -1,6 +1,6 @@
-import FleetDashboard
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
 
 /// A job as plain text. `--json` prints `JobRecord.document` instead.

@@ -1,5 +1,4 @@
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetModel
 import FleetStore
@@ -50,15 +49,5 @@ extension FleetConfiguration {
             throw ConfigurationError("live.key", "it needs at least 32 characters; try: openssl rand -hex 32")
         }
         return TokenSigner(key: Array(key.utf8))
-    }
-
-    /// The pages of `gaia web`.
-    func dashboard(_ http: HTTPConfiguration) throws -> Dashboard {
-        try Dashboard(
-            http, settings(DashboardSettings.self), management: management(fallback: http.amqp),
-            subsystems: features.subsystems, logger: logger
-        ) {
-            try await features.definitions()
-        }
     }
 }

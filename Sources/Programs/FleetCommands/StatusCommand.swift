@@ -2,9 +2,9 @@ import AMQPClient
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
 
 /// `gaia status`
@@ -27,8 +27,8 @@ struct StatusCommand: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            let status = try await FleetStatus(settings.load(), countsJobs: !quick)
-            Terminal.print(json ? try Terminal.json(status) : status.text)
+            let status = try await StatusView(settings.load(), countsJobs: !quick)
+            Terminal.print(json ? try Terminal.json(status.json) : status.text)
             guard check, status.alarms.contains(where: { $0.level == Alarm.Level.bad.rawValue }) else { return }
             throw ExitCode(ProcessFailure.Status.workFailed.rawValue)
         }
@@ -36,7 +36,7 @@ struct StatusCommand: AsyncParsableCommand {
 }
 
 /// What `gaia status` prints.
-struct FleetStatus: Encodable {
+struct StatusView: Encodable {
     struct Queue: Encodable {
         let name: String
         /// Nil when the queue does not exist.
@@ -84,8 +84,6 @@ struct FleetStatus: Encodable {
     let jobs: [Jobs]
     let workers: [Worker]
     let releases: [ReleaseRecord]
-    /// The subsystems that pull workers serve.
-    let pull: [String: FleetOverview.Pulled]
     let leader: Leader?
     /// Whether the database is a standby, which cannot tell if there is a leader. Then `leader` is nil.
     let standby: Bool
@@ -97,6 +95,23 @@ struct FleetStatus: Encodable {
     let waiting, blocked: Int
     /// The alarms of `gaia top`, except those that need several samples.
     let alarms: [Alarm]
+    /// Those of the features. ``json`` adds their members.
+    private var reports: [StatusReport] = []
+
+    private enum CodingKeys: CodingKey {
+        case queues, jobs, workers, releases, leader, standby, pauses, scheduled, overdue, waiting, blocked, alarms
+    }
+
+    var json: some Encodable { Merged(parts: [self] + reports.map { $0.json.mapValues { Merged(parts: [$0]) } }) }
+
+    /// Encodes all parts into the same value.
+    private struct Merged: Encodable {
+        let parts: [any Encodable]
+
+        func encode(to encoder: any Encoder) throws {
+            for part in parts { try part.encode(to: encoder) }
+        }
+    }
 
     init(_ configuration: FleetConfiguration, countsJobs: Bool) async throws {
         let subsystems = try await FleetTypes(configuration, "gaia status").subsystems
@@ -120,23 +135,25 @@ struct FleetStatus: Encodable {
             }
             return (queues, try await session.alarm())
         }
-        let (counts, records, leading, pauseRecords, overview, running, state) = try await configuration.withStore(
+        let parts = try configuration.statusParts()
+        let (counts, ledger, leading, running, state) = try await configuration.withStore(
             "gaia status"
         ) { store in
-            try await store.requireSchema()
+            try await store.requireSchema(parts.schemas)
             return (
-                countsJobs ? try await store.jobCounts() : [], try await store.workers(), try await store.leader(),
-                try await store.pauses(), try await store.overview(), try await store.releases(),
+                countsJobs ? try await store.jobCounts() : [], try await LedgerSnapshot(reading: store, parts),
+                try await store.leader(),
+                try await store.releases(),
                 try await store.fleetState()
             )
         }
-        releases = running
+        (releases, reports) = (running, ledger.reports)
         jobs = Dictionary(grouping: counts, by: \.subsystem).sorted { $0.key < $1.key }.map { subsystem, counts in
             Jobs(
                 subsystem: subsystem,
                 states: Dictionary(counts.map { ($0.state, $0.jobs) }, uniquingKeysWith: { $0 + $1 }))
         }
-        workers = records.map {
+        workers = ledger.workers.map {
             Worker(
                 load: Dictionary(
                     uniqueKeysWithValues: $0.load.map {
@@ -150,17 +167,16 @@ struct FleetStatus: Encodable {
                 processID: $0.processID, subsystems: $0.subsystems, busy: $0.busy, slots: $0.slots, epoch: $0.epoch,
                 leaseMilliseconds: $0.leaseMilliseconds)
         }
-        pull = overview.pulled
-        standby = overview.isStandby
+        standby = ledger.overview.isStandby
         leader = (standby ? nil : leading).map {
             Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
         }
-        pauses = pauseRecords.map { Pauses.text($0.scope) }
+        pauses = ledger.pauses.map { Pauses.text($0.scope) }
         scheduled = leading?.scheduledJobs ?? 0
         overdue = leading?.overdue ?? 0
         (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
         var snapshot = FleetSnapshot(known: subsystems, startedAt: 0)
-        snapshot.ledger.saw(LedgerSnapshot(overview: overview, workers: records, pauses: pauseRecords), at: 0)
+        snapshot.ledger.saw(ledger, at: 0)
         snapshot.broker.saw(
             BrokerSnapshot(
                 queues: queues.map { .init(name: $0.name, ready: $0.messages, consumers: $0.consumers) }, alarm: alarm),
@@ -187,24 +203,6 @@ struct FleetStatus: Encodable {
             }
         }
         return rows
-    }
-
-    /// Only counts the pull workers, because there can be hundreds. Empty if the fleet does not use them.
-    private var pullText: [PrintableText] {
-        let webs = workers.filter { $0.mode == .intake && $0.state != "gone" }.map(\.name).joined(separator: ", ")
-        let rows = pull.sorted { $0.key < $1.key }.compactMap { name, pulled -> [String]? in
-            guard max(pulled.offered, pulled.running, pulled.workers) > 0 else { return nil }
-            let more = pulled.offered >= FleetOverview.countMax ? "+" : ""
-            return [
-                name, Terminal.grouped(pulled.offered) + more,
-                pulled.offered > 0 ? "\(Int(pulled.oldestSeconds)) s" : "-",
-                Terminal.grouped(pulled.running), Terminal.grouped(pulled.workers),
-            ]
-        }
-        let web: PrintableText = "gaia web: \(webs.isEmpty ? "none" : webs)"
-        if rows.isEmpty { return webs.isEmpty ? [] : [web] }
-        let table = Terminal.table(["pull subsystem", "offered", "oldest", "running", "workers"], rows)
-        return [[table, "to see these workers: gaia session list"].joined(separator: "\n"), web]
     }
 
     var text: PrintableText {
@@ -240,7 +238,7 @@ struct FleetStatus: Encodable {
         if !releases.isEmpty {
             parts.append(Terminal.table(["release", "workers", "subsystem", "lacks", "runs"], releaseRows))
         }
-        parts += pullText
+        parts += reports.flatMap(\.text)
         if let leader, leader.leads {
             parts.append("leader: \(leader.name), term \(leader.term), since \(leader.since)")
         } else {

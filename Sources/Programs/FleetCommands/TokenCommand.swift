@@ -2,10 +2,20 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStore
 import FleetWeb
 
-extension DashboardUser.Role: ExpressibleByArgument {}
+extension DashboardUser.Role: ExpressibleByArgument {
+    package static var allValueStrings: [String] {
+        ([.viewer, .operator] + Features.ofProgram.all.flatMap(\.roles).map(\.role)).map(\.rawValue)
+    }
+
+    package init?(argument: String) {
+        guard Self.allValueStrings.contains(argument) else { return nil }
+        self.init(rawValue: argument)
+    }
+}
 
 /// `gaia token add|list|remove`
 struct TokenCommand: AsyncParsableCommand {

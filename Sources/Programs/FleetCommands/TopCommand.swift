@@ -1,9 +1,8 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetDashboard
-import FleetDoctor
 import FleetHost
 import FleetModel
+import FleetStatus
 import Foundation
 
 /// `gaia top`
@@ -38,6 +37,7 @@ struct TopCommand: AsyncParsableCommand {
             let run = TopRun(
                 amqp: amqp, database: try loaded.database("gaia top"),
                 management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
+                parts: try loaded.statusParts(),
                 interval: .milliseconds(Int(interval * 1_000)))
             var status: Int32 = 0
             if once {

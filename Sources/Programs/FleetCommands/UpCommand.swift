@@ -1,6 +1,5 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetDashboard
 import FleetDispatcher
 import FleetHost
 import FleetModel
@@ -50,7 +49,7 @@ extension FleetConfiguration {
         var server = try self.http(name: nil, listen: "127.0.0.1:0", token: token)
         server.registry.allowsLoopback = true
         let webEntry = try SelfRegistration("web", server.name, self)
-        let dashboard = try dashboard(server)
+        let dashboard = try site(server)
         let memory = try MemoryAPI(self, server, metrics: registry)
         let web = HTTPService(server, pages: dashboard, memory: memory, logger: logger, metrics: registry) {
             webEntry.ready(on: $0)

@@ -1,7 +1,6 @@
 import ArgumentParser
 import CLinux
 import FleetConfiguration
-import FleetDashboard
 import FleetHost
 import FleetObservability
 import FleetWeb
@@ -32,7 +31,7 @@ struct WebCommand: AsyncParsableCommand {
             mallopt(M_ARENA_MAX, 2)
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("web", configuration.name, registry)
-            let dashboard = try loaded.dashboard(configuration)
+            let dashboard = try loaded.site(configuration)
             let registration = try SelfRegistration("web", configuration.name, loaded)
             let memory = try MemoryAPI(loaded, configuration, metrics: registry)
             let web = HTTPService(

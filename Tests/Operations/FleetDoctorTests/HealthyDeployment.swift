@@ -1,7 +1,10 @@
+import AllFeatures
+import FleetHost
 import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStack
+import FleetStatus
 import FleetTestKit
 import FleetWorker
 import Foundation
@@ -92,7 +95,7 @@ struct HealthyDeployment: Sendable {
         var configuration = DoctorConfiguration(
             amqp: amqp, database: try roles.database(.monitor),
             management: try ManagementAddress(url: place.stack.managementURL, fallback: place.amqp),
-            subsystems: [Self.served, Self.unserved])
+            subsystems: [Self.served, Self.unserved], parts: try Features.standard.load([:]).statusParts())
         change(&configuration)
         return configuration
     }

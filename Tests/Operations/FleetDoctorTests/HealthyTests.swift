@@ -1,6 +1,7 @@
 import FleetBroker
 import FleetModel
 import FleetStack
+import FleetStatus
 import FleetTestKit
 import Foundation
 import TestSupport

@@ -1,5 +1,8 @@
+import AllFeatures
+import FleetHost
 import AMQPClient
 import FleetStack
+import FleetStatus
 import FleetTestKit
 import Foundation
 import Testing
@@ -51,10 +54,11 @@ struct ReadingTests {
     @Test("docs/doctor.md lists every fault with its level and meaning")
     func page() throws {
         let page = try String(contentsOfFile: "\(Program.root)/docs/doctor.md", encoding: .utf8)
-        for fault in Fault.allCases {
+        let faults = Fault.ofEngine + Features.standard.all.flatMap(\.faults)
+        for fault in faults {
             #expect(page.contains("| `\(fault.code)` | \(fault.level.rawValue) | \(fault.summary) |"), "\(fault.code)")
         }
         let listed = page.split(separator: "\n").filter { $0.contains("| error |") || $0.contains("| warning |") }
-        #expect(listed.count == Fault.allCases.count)
+        #expect(listed.count == faults.count)
     }
 }

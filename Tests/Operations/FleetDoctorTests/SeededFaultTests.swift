@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStatus
 import FleetStore
 import FleetTestKit
 import PostgresClient

@@ -1,4 +1,5 @@
 import FleetStack
+import FleetStatus
 import FleetTestKit
 import Foundation
 import Testing

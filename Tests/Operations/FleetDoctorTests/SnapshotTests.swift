@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStatus
 import FleetStore
 import Testing
 
@@ -60,8 +61,8 @@ struct SnapshotTests {
         .database(.clockApart) { $0.server.clockAhead = .seconds(6) },
         Change(.clockApart) { $0.broker?.server?.clockAhead = .seconds(-6) },
         .database(.scheduledOverdue) {
-            $0.fleet?.overdue = 3
-            $0.fleet?.overdueFor = .seconds(61)
+            $0.fleet?.overview.overdue = 3
+            $0.fleet?.overview.overdueSeconds = 61
         },
         .database(.keepaliveSlow) { $0.server.vanishedAfter = .seconds(7_875) },
         Change(.diskAlarm) {
@@ -75,17 +76,13 @@ struct SnapshotTests {
         .database(.databaseEncoding) { $0.server.encoding = "SQL_ASCII" },
         .database(.connectionsNearLimit) { $0.server.connections = .init(used: 81, limit: 100) },
         Change(.webAbsent) {
-            $0.database?.fleet?.pullSubsystems = ["file"]
+            var report = StatusReport()
+            report.backlogs = ["file": Backlog(waiting: 0, running: 0, workers: 0, oldestSeconds: 0)]
+            $0.database?.fleet?.reports = [report]
             $0.broker?.queues["gaia.jobs.file"]?.messages = 1
         },
-        .database(.offersStuck) {
-            $0.fleet?.stuck = [
-                StuckOffers(subsystem: "file", reason: "nobody serves it", jobs: 1, oldest: .seconds(60))
-            ]
-        },
-        .database(.sessionWaiting) { $0.fleet?.asking = ["ada"] },
-        .database(.claimsStalled) { $0.fleet?.workers[0].stalledSeconds = 12 },
-        .database(.consumerMissing) { $0.fleet?.workers.append(.init(name: "two", subsystems: ["file"])) },
+        .database(.claimsStalled) { $0.fleet?.workers = [worker("one", serving: "api", stalledSeconds: 12)] },
+        .database(.consumerMissing) { $0.fleet?.workers.append(worker("two", serving: "file")) },
     ]
 
     @Test("Each change causes exactly one fault", arguments: changes)
@@ -96,12 +93,12 @@ struct SnapshotTests {
         #expect(Set(deployment.findings.map(\.fault)) == [change.fault], "\(deployment.findings)")
     }
 
-    @Test("Every fault has a test")
+    @Test("Every fault of the engine has a test")
     func allAreSeen() {
         let real =
             SeededFault.ofTopology + SeededFault.ofRights + SeededFault.ofTheFleet + SeededFault.ofTheDatabase
         let seen = Set(real.map(\.fault)).union(SeededServerTests.faults).union(Self.changes.map(\.fault))
-        #expect(seen == Set(Fault.allCases), "\(Set(Fault.allCases).subtracting(seen).map(\.code))")
+        #expect(seen == Set(Fault.ofEngine), "\(Set(Fault.ofEngine).subtracting(seen).map(\.code))")
     }
 
     @Test("Missing data is not a fault")
@@ -131,9 +128,9 @@ struct SnapshotTests {
         var deployment = Self.healthy
         for name in ["gaia.jobs.api", "gaia.jobs.api.high"] { deployment.broker?.queues[name]?.consumers = 0 }
         #expect(Set(deployment.findings.map(\.fault)) == [.consumerMissing])
-        deployment.database?.fleet?.pauses = ["api"]
+        deployment.database?.fleet?.pauses = [PauseRecord(scope: "api", reason: "", since: "")]
         #expect(deployment.findings.isEmpty)
-        deployment.database?.fleet?.pauses = [Pauses.fleet]
+        deployment.database?.fleet?.pauses = [PauseRecord(scope: Pauses.fleet, reason: "", since: "")]
         #expect(deployment.findings.isEmpty)
     }
 
@@ -159,6 +156,13 @@ struct SnapshotTests {
     // MARK: A healthy deployment
 
     private static let needs = Needs(subsystems: ["api", "file"])
+
+    private static func worker(_ name: String, serving subsystem: String, stalledSeconds: Int? = nil) -> WorkerRecord {
+        WorkerRecord(
+            id: 1, name: name, host: "host", processID: 1, version: "1", state: "live", subsystems: [subsystem], slots: 1,
+            busy: 0, epoch: 1, leaseMilliseconds: 30_000, leaseWholeMilliseconds: 30_000, started: 0, reported: 0, now: 0,
+            load: [.init(name: subsystem, busy: 0, slots: 1, waiting: 1, notices: [], stalledSeconds: stalledSeconds)])
+    }
 
     /// It has three nodes, a worker that serves `api`, and a dispatcher.
     private static let healthy: Deployment = {
@@ -192,9 +196,11 @@ struct SnapshotTests {
         broker.server = .init(
             version: "3.10.8", nodes: nodes.map { BrokerState.Node(name: $0) }, disabledFlags: [], clockAhead: .zero,
             consumerTimeout: .byDefault)
+        var overview = FleetOverview()
+        overview.leader = .init(name: "dispatcher", term: 1, sinceSeconds: 1)
         let database = DatabaseState(
             target: "localhost:5432/gaia", server: .init(version: 150_008), schema: .current(version: 8),
-            fleet: .init(workers: [.init(name: "one", subsystems: ["api"])], leader: "dispatcher"))
+            fleet: LedgerSnapshot(overview: overview, workers: [worker("one", serving: "api")]))
         return Deployment(needs: needs, broker: broker, database: database)
     }()
 }

@@ -113,8 +113,3 @@ select r.rolname::text as name, k.part,
 from known k
 join pg_roles r on r.oid = k.role
 order by name, part;
-
--- name: overdue
--- The number of overdue deliveries, and for how long the first has been due.
-select count(*) as deliveries, coalesce(extract(epoch from now() - min(due_at)), 0)::float8 as oldest_s
-from gaia.scheduled_job where due_at <= now();

@@ -1,0 +1,86 @@
+import FleetDoctor
+import FleetModel
+import FleetPages
+import FleetWeb
+import Synchronization
+
+/// What all visitors of the pages about the engine share. It watches the fleet only while somebody looks at them.
+final class Dashboard: Sendable {
+    let setup: PageSetup
+    let watch: OnDemand<FleetWatch>
+    /// Only one request at a time reads dead-lettered messages. A second one would not see them.
+    let isReadingMessages = Atomic(false)
+
+    init(_ setup: PageSetup) {
+        self.setup = setup
+        var servers = DoctorConfiguration(
+            amqp: setup.http.amqp, database: setup.http.database, management: setup.management,
+            subsystems: setup.subsystems, parts: setup.status)
+        servers.amqp.connectionName = "\(setup.http.name) dashboard"
+        servers.database.applicationName = "\(setup.http.name) dashboard"
+        watch = OnDemand(idleTime: Site.idleTime) { [servers] in FleetWatch(servers) }
+    }
+
+    var part: PagePart {
+        var part = PagePart(routes: routes)
+        func action(_ verb: String, _ prepare: @escaping @Sendable (DashboardPages) async throws -> Action) {
+            part.actions[verb] = { try await prepare(self.pages($0)) }
+        }
+        action("enqueue") { try await $0.enqueue() }
+        action("cancel") { try $0.cancel() }
+        action("run now") { try $0.runNow() }
+        action("replay") { try await $0.replay() }
+        action("resolve") { try $0.resolve() }
+        action("drop") { try $0.drop() }
+        action("replay group") { try $0.replayGroup() }
+        action("stop replay") { $0.stopReplay() }
+        action("drop group") { try $0.dropGroup() }
+        action("pause") { try await $0.pause() }
+        action("resume") { $0.resume() }
+        action("pause schedule") { $0.pauseSchedule(true) }
+        action("resume schedule") { $0.pauseSchedule(false) }
+        action("run schedule") { try $0.runSchedule() }
+        action("remove schedule") { $0.removeSchedule() }
+        action("set limit") { try $0.setLimit() }
+        action("open limit") { $0.openLimit() }
+        action("remove limit") { $0.removeLimit() }
+        action("release lock") { $0.releaseLock() }
+        part.remedyLinks = [
+            ("gaia dead", "<a href='/failures'>Show failures</a>"), ("gaia resume", "<a href='/types'>Show pauses</a>"),
+        ]
+        part.background = { await self.watch.run { await $0.run() } }
+        return part
+    }
+
+    private var routes: [PageRoute] {
+        var overview = PageRoute("/", menu: "Overview", page: { await self.pages($0).overviewPage() })
+        overview.isDatabaseAway = { self.watch.current?.isLedgerAway == true }
+        var jobs = PageRoute("/jobs", menu: "Jobs", page: { try await self.pages($0).jobsPage() })
+        jobs.header =
+            "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"
+        return [
+            overview, jobs,
+            PageRoute("/job", page: { try await self.pages($0).jobPage() }),
+            PageRoute("/failures", menu: "Failures", page: { try await self.pages($0).failuresPage() }),
+            PageRoute("/failure", page: { try await self.pages($0).failurePage() }),
+            PageRoute("/messages", page: { try await self.pages($0).messagesPage() }),
+            PageRoute("/workers", menu: "Workers", page: { await self.pages($0).workersPage() }),
+            PageRoute("/types", menu: "Types", page: { try await self.pages($0).typesPage() }),
+            PageRoute("/enqueue", page: { try await self.pages($0).enqueuePage() }),
+            PageRoute("/schedules", menu: "Schedules", page: { try await self.pages($0).schedulesPage() }),
+            PageRoute("/limits", menu: "Limits", page: { try await self.pages($0).limitsPage() }),
+            PageRoute("/locks", menu: "Locks", page: { try await self.pages($0).locksPage() }),
+            PageRoute("/activity", menu: "Activity", page: { try await self.pages($0).activityPage() }),
+            PageRoute("/job.json", get: { try await self.pages($0).jobDocument() }),
+            PageRoute("/live-token", get: { try self.pages($0).liveToken() }),
+        ]
+    }
+
+    private func pages(_ context: PageContext) -> DashboardPages { DashboardPages(context: context, dashboard: self) }
+}
+
+/// Each file in `Pages` adds pages and their actions.
+struct DashboardPages: PageBuilder {
+    let context: PageContext
+    let dashboard: Dashboard
+}

@@ -1,0 +1,35 @@
+import FleetPages
+import FleetStatus
+import FleetStore
+
+extension DashboardPages {
+    func activityPage() async throws -> WebPage {
+        let found = try await store.actions(through: Int64(self["from"]) ?? .max, atMost: Self.rowsMax + 1)
+        let next = found.dropFirst(Self.rowsMax).first.map { address("/activity", ["from": String($0.id)]) }
+        return WebPage(
+            title: "Activity", menu: "/activity", refresh: 5,
+            content: """
+                <header><h1>Activity</h1></header><section>\(Self.table(Array(found.prefix(Self.rowsMax)), bytesMax: 70_000))
+                <footer><p class='hint'>Actions on these pages are kept for 90 days. Commands and the API are not recorded.</p>
+                \(with: next, { "<a class='button' rel='next' href='\($0)'>Older</a>" })</footer></section>
+                """)
+    }
+
+    /// The actions on one job or group, for its page.
+    func activity(_ actions: [OperatorAction]) -> HTML {
+        actions.isEmpty ? "" : .section("Activity", Self.table(actions, bytesMax: 5_000))
+    }
+
+    private static func table(_ actions: [OperatorAction], bytesMax: Int) -> HTML {
+        .table(
+            ["Action", "Target", "Outcome", "By", "#When"], actions, empty: "Nobody has changed anything here.",
+            bytesMax: bytesMax
+        ) {
+            [
+                "<b>\($0.verb, max: 40)</b>", "\($0.target, max: 260)",
+                "\($0.outcome ?? "Not known: it may have happened.", max: 300)",
+                "\($0.actor, max: 100)", .time($0.at),
+            ]
+        }
+    }
+}

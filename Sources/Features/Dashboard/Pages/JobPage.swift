@@ -1,0 +1,225 @@
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+import FleetWeb
+
+extension DashboardPages {
+    private func identity() throws -> JobIdentity {
+        guard let job = JobIdentity(self["id"]), JobType.isSubsystem(job.subsystem), Job.flaw(inKey: job.key) == nil
+        else {
+            throw PageError("Name the job as SUBSYSTEM/KEY.", status: 404)
+        }
+        return job
+    }
+
+    private var missing: PageError {
+        PageError(
+            "The ledger has no job \(self["id"]). It may still be in a queue, or retention has deleted it.", status: 404
+        )
+    }
+
+    private func record() async throws -> JobRecord {
+        let job = try identity()
+        guard let record = try await store.job(job.key, subsystem: job.subsystem).first else { throw missing }
+        return record
+    }
+
+    func jobPage() async throws -> WebPage {
+        let record = try await record()
+        guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
+        let isHidden = settings.hides(record.type)
+        let explainer = JobExplainer(
+            store: store, parts: dashboard.setup.status, hidesMessages: isHidden
+        ) { name in
+            let broker = await dashboard.watch.use().read().snapshot.broker
+            return broker.fault == nil ? broker.content?.queues.first { $0.name == name } : nil
+        }
+        let explanation = try await explainer.explain(record, job)
+        let actions = try await store.actions(on: record.identity.description, atMost: Self.rowsMax)
+        let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
+        func document(_ json: String) -> HTML { isHidden ? .concealed : .json(json) }
+        let payload: HTML =
+            "\(document(record.payload))\(if: job.state == .discarded && isOperator && !isHidden, editor(record))"
+        let tree = try await JobTree(record.identity, store)
+        // A large tree reads many jobs.
+        let isLarge = (tree.upstream + tree.downstream).contains { $0.count > 1_000 }
+        // The job can end between the two queries.
+        let isSettled = job.state.isFinal && job.state.rawValue == record.state
+        return WebPage(
+            title: PrintableText.escaped(record.identity.key), menu: "/jobs", refresh: isSettled || isLarge ? 10 : 1,
+            content: """
+                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, version(record)))</div></header>
+                <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
+                \(if: job.state == .indeterminate && isOperator, resolver(record))
+                \(for: tree.parts, { HTML.section($0.title, branches($0.lines)) })
+                <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
+                <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
+                \(HTML.section("Details", details(record)))</div></div>
+                \(activity(actions))
+                """)
+    }
+
+    func jobDocument() async throws -> PageResponse {
+        let record = try await record()
+        if settings.hides(record.type) {
+            throw PageError("This type is hidden for you. Use gaia job show.", status: 403)
+        }
+        return PageResponse(String(decoding: record.document, as: UTF8.self), type: "application/json")
+    }
+
+    private func timeline(_ explanation: JobExplanation) -> HTML {
+        let bytes = 16_000 / max(1, explanation.timeline.count)
+        let items: [HTML] = explanation.timeline.map {
+            "<li>\($0.what, max: bytes)<small>\($0.at)</small></li>"
+        }
+        return "<ol class='timeline'>\(for: items, { $0 })</ol>"
+    }
+
+    private func branches(_ lines: [JobTree.Line]) -> HTML {
+        let items = lines.map { line -> HTML in
+            var name: HTML = "\(line.job ?? Format.jobs(line.count), max: 120)"
+            if let job = line.job, line.state != "absent", line.state != "dead-lettered" {
+                name = "<a href='\(address("/job", ["id": job]))'>\(name)</a>"
+            }
+            return """
+                <li>\(for: 0..<line.depth, { _ in "<i></i>" })<span>\(name) \(with: line.state, { HTML.state($0) }) \
+                <small>\(line.details, max: 200)</small></span></li>
+                """
+        }
+        return "<ul class='tree'>\(for: items, { $0 })</ul>"
+    }
+
+    private func details(_ record: JobRecord) -> HTML {
+        func text(_ value: String?) -> HTML? { value.map { "\($0, max: 400)" } }
+        func search(_ name: String, _ value: String?) -> HTML? {
+            value.map { "<a href='\(address("/jobs", [name: $0]))'>\($0, max: 400)</a>" }
+        }
+        let facts: [(name: String, value: HTML?)] = [
+            ("Type", search("type", record.type)), ("Subject", search("subject", record.subject)),
+            ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
+            ("Worker", text(record.worker)), ("Priority", text(record.isUrgent ? "urgent" : nil)),
+            ("Backoff", text(record.backoff)),
+            ("Producer", text(record.producer)), ("Reply to", text(record.replyTo)),
+            ("Correlation id", text(record.correlationID)),
+            ("Fencing token", text(String(record.token))), ("Trace", trace(record)),
+        ]
+        return
+            "<dl class='facts'>\(for: facts.filter { $0.value != nil }, { "<dt>\($0.name)</dt><dd>\($0.value ?? "")</dd>" })</dl>"
+    }
+
+    private func trace(_ record: JobRecord) -> HTML? {
+        guard let id = record.traceparent?.split(separator: "-").dropFirst().first.map({ String($0) }),
+            id.utf8.count == 32,
+            id.allSatisfy(\.isHexDigit)
+        else { return nil }
+        guard let url = settings.traceURL?.replacing("TRACE", with: id) else { return "\(id)" }
+        return "<a href='\(url)'>\(id)</a>"
+    }
+
+    // MARK: Actions
+
+    /// A form names the fencing token, so that it does nothing if the job has run again since.
+    private func version(_ record: JobRecord) -> [String: String] { ["id": self["id"], "token": String(record.token)] }
+    private var seenToken: Int64 { Int64(self["token"]) ?? -1 }
+
+    private func buttons(_ job: JobDiagnostics, _ id: [String: String]) -> HTML {
+        if job.state == .discarded {
+            return "\(button("Drop", "drop", id))\(button("Replay", "replay", id, isPrimary: true))"
+        }
+        if job.state.isFinal { return "" }
+        let waits = job.wait ?? .zero > .zero && job.scheduledReason != "held"
+        return "\(button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
+    }
+
+    private func editor(_ record: JobRecord) -> HTML {
+        let input: HTML =
+            if let whole = HTML.indented(record.payload) {
+                "<label>New payload<textarea name='payload' rows='8' spellcheck='false' required>\(whole)</textarea></label>"
+            } else {
+                "<label>Members to replace, as a JSON object<textarea name='patch' rows='4' required></textarea></label>"
+            }
+        let form = button("Replay with this change", "replay", version(record), isPrimary: true, inputs: input)
+        return "<details class='stacked'><summary>Edit and replay</summary>\(form)</details>"
+    }
+
+    private func resolver(_ record: JobRecord) -> HTML {
+        let inputs: HTML = """
+            <label>What happened?<select name='decision' required><option></option><option value='succeeded'>It took effect</option>
+            <option value='retry'>No effect: run it again</option><option value='discarded'>No effect: discard it</option></select></label>
+            <label>Result as JSON, if it took effect<input name='output'></label><label>Reason<input name='reason' maxlength='400'></label>
+            """
+        return .section(
+            "Resolve",
+            "<div class='filters'>\(button("Resolve", "resolve", version(record), isPrimary: true, inputs: inputs))</div>"
+        )
+    }
+
+    func cancel() throws -> Action {
+        let job = try identity()
+        return Action(target: job.description, question: "Cancel this job? It cannot run again under this key.") {
+            switch try await store.cancel(job, reason: "cancelled by \(user.name)") {
+            case .cancelled, .noted: "The job was cancelled."
+            case .requested: "The worker was told to cancel the job."
+            case .finished: nil
+            }
+        }
+    }
+
+    func runNow() throws -> Action {
+        let job = try identity()
+        return Action(target: job.description, question: "Run this job now, before its time?") {
+            try await store.runNow(job) ? "The job was made due." : nil
+        }
+    }
+
+    func replay() async throws -> Action {
+        let record = try await record()
+        var payload = try fields["payload"].map { try SchemaForm.object($0) }
+        if let patch = fields["patch"] {
+            payload = try SchemaForm.object(record.payload).setting(SchemaForm.object(patch))
+        }
+        var question = "Run this job again from its first attempt?"
+        if let payload {
+            // A changed address could send the rest of the payload anywhere.
+            if settings.hides(record.type) {
+                throw PageError("This payload is hidden. Use gaia dead replay to change it.", status: 403)
+            }
+            question += " The old payload is not kept. \(try await check(payload, type: record.type))"
+        }
+        return Action(target: record.identity.description, question: question) {
+            guard try await store.replay([(record.identity, payload?.text)], token: seenToken) == [.replayed] else {
+                return nil
+            }
+            return payload == nil ? "The job was replayed." : "The job was replayed with a new payload."
+        }
+    }
+
+    func resolve() throws -> Action {
+        let (job, decision) = (try identity(), self["decision"])
+        let output = try self["output"].isEmpty ? nil : SchemaForm.json(self["output"], "The result").text
+        let resolutions: [String: Resolution] = [
+            "succeeded": .succeeded(output: output), "retry": .retry, "discarded": .discarded,
+        ]
+        guard let resolution = resolutions[decision] else { throw PageError("Choose what happened to the job.") }
+        let question =
+            decision == "retry"
+            ? "Run this job again? If it took effect, it does so twice." : "Mark this job as \(decision)?"
+        return Action(target: job.description, question: question) {
+            try await store.resolve(job, as: resolution, reason: self["reason"], token: seenToken) == nil
+                ? "The job was resolved: \(decision)." : nil
+        }
+    }
+
+    func drop() throws -> Action {
+        let job = try identity()
+        return Action(
+            target: job.description,
+            question:
+                "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled."
+        ) {
+            try await store.dropDiscarded(.job(key: job.key, subsystem: job.subsystem)) > 0
+                ? "The job was removed from the failures." : "The job was no longer among the failures."
+        }
+    }
+}

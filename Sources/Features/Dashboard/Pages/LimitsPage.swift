@@ -1,0 +1,73 @@
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+extension DashboardPages {
+    func limitsPage() async throws -> WebPage {
+        let limits = try await store.limits()
+        let table = HTML.table(
+            ["Limit", "Permits", "#Waiting", "#Used/s", "#Rate/s", "#Burst", ""], limits.filter { matches($0.name) },
+            empty: "No limits found."
+        ) { limit in
+            let name = ["limit": limit.name]
+            let closed: HTML? = limit.closedUntil.map {
+                " \(HTML.badge("closed", .warning))<small>\(limit.reason ?? "", max: 200) · opens \(HTML.time($0))</small>"
+            }
+            let isRule = limit.rate != nil || limit.concurrency != nil
+            return [
+                "<b>\(limit.name, max: 200)</b>\(closed ?? "")",
+                limit.concurrency.map { .meter(limit.held, of: $0) } ?? "\(limit.held)",
+                "\(limit.short)", "\(Format.rate(limit.used))", "\(Self.exact(limit.rate))",
+                "\(Self.exact(limit.burst))",
+                "\(if: closed != nil, button("Open", "open limit", name))\(if: isRule, button("Remove", "remove limit", name))",
+            ]
+        }
+        let inputs: HTML = """
+            <label>Name or pattern<input name='limit' placeholder='api.host.*' required></label>
+            <label>Rate per second<input type='number' name='rate' min='0' step='any'></label>
+            <label>Concurrency<input type='number' name='concurrency' min='0'></label>
+            """
+        let form = HTML.section(
+            "Set a limit", aside: "An empty field keeps its value, and 0 removes it",
+            "<div class='filters'>\(button("Set", "set limit", isPrimary: true, inputs: inputs))</div>")
+        let gap: HTML = "<p class='hint'>Only the first \(limits.count) limits were searched.</p>"
+        return WebPage(
+            title: "Limits", menu: "/limits", refresh: 2,
+            content: """
+                \(headingWithFilter("Limits"))<section>\(table)\(if: limits.count == FleetStore.limitsListedMax, gap)</section>
+                \(if: isOperator, form)
+                """)
+    }
+
+    private static func exact(_ number: Double?) -> String {
+        guard let number else { return Format.unknown }
+        return Int(exactly: number).map { Format.count($0) } ?? "\(Float(number))"
+    }
+
+    func setLimit() throws -> Action {
+        let (rate, concurrency) = try (number("rate", 0...1e12), number("concurrency", 0...1_000_000))
+        let parts: [String?] = [
+            rate.map { "the rate to \(Self.exact($0))" }, concurrency.map { "the concurrency to \($0)" },
+        ]
+        guard LimitBound.isName(self["limit"]), rate != nil || concurrency != nil else {
+            throw PageError("Give a name without spaces, and a rate or a concurrency.")
+        }
+        return Action(target: self["limit"], question: nil) {
+            try await store.setLimit(self["limit"], rate: rate, concurrency: concurrency)
+            return "Set \(parts.compactMap(\.self).joined(separator: " and "))."
+        }
+    }
+
+    func openLimit() -> Action {
+        Action(target: self["limit"], question: "Open this limit before its time? Jobs use it again at once.") {
+            try await store.openLimit(self["limit"]) ? "The limit was opened." : nil
+        }
+    }
+
+    func removeLimit() -> Action {
+        Action(target: self["limit"], question: "Remove this limit? Jobs then run without it.") {
+            try await store.removeLimit(self["limit"]) ? "The limit was removed." : nil
+        }
+    }
+}

@@ -1,0 +1,40 @@
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+extension DashboardPages {
+    func locksPage() async throws -> WebPage {
+        let locks = try await store.locks()
+        let table = HTML.table(
+            ["Lock", "Holder", "#Waiting", "#Acquired", "#Lease ends", ""],
+            locks.filter { $0.isLive && matches($0.name) }, empty: "No held locks found."
+        ) { lock in
+            let job = lock.worker == nil ? nil : JobIdentity(lock.holder)
+            let holder: HTML = job.map { .link(to: $0) } ?? "\(lock.holder, max: 200)"
+            return [
+                "<b>\(lock.name, max: 200)</b>", "\(holder)\(with: lock.worker, { "<small>\($0, max: 100)</small>" })",
+                "\(lock.waiters)",
+                .time(lock.acquiredAt), .time(lock.until),
+                button("Release", "release lock", ["lock": lock.name, "token": String(lock.token)]),
+            ]
+        }
+        let gap: HTML = "<p class='hint'>Only the first \(locks.count) locks were searched.</p>"
+        return WebPage(
+            title: "Locks", menu: "/locks", refresh: 2,
+            content:
+                "\(headingWithFilter("Locks"))<section>\(table)\(if: locks.count == FleetStore.locksListedMax, gap)</section>"
+        )
+    }
+
+    /// It names the token, so it cannot hit a later holder.
+    func releaseLock() -> Action {
+        Action(
+            target: self["lock"],
+            question: "Take this lock away? Its holder may still be working when the next one starts."
+        ) {
+            guard let token = Int64(self["token"]) else { return nil }
+            return try await store.forceLock(self["lock"], token: token).map { "The lock was taken from \($0.holder)." }
+        }
+    }
+}

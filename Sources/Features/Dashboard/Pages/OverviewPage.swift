@@ -1,0 +1,166 @@
+import FleetDoctor
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+import FleetWeb
+
+/// The overview uses only the watch, so it also works while the broker or the database is away.
+extension DashboardPages {
+    private static let alarmsMax = 10
+
+    func overviewPage() async -> WebPage {
+        let state = await dashboard.watch.use().read()
+        let frame = state.frame
+        let errors = Self.findings(state).filter { $0.fault.level == .error }
+        let problems = frame.alarms + errors.map { Alarm(.bad, "\($0.place): \($0.message)", $0.remedy) }
+        let isSeen = frame.ledgerAge != nil && frame.brokerAge != nil
+        let health: HTML = isSeen ? .badge("No alarms", .good) : .badge("Connecting", .note)
+        let leader: HTML =
+            "\(with: frame.overview?.leader, { "<span class='hint'>Leader: \($0.name, max: 100)</span>" })"
+        let workers = HTML.section(
+            "Workers", aside: "<a href='/workers'>All workers</a>", workerTable(frame.workers, state, isBrief: true))
+        return WebPage(
+            title: "Overview", menu: "/", refresh: 1,
+            age: max(frame.ledgerAge ?? state.now, frame.brokerAge ?? state.now),
+            content: """
+                <header><h1>Overview</h1><div>\(if: problems.isEmpty, health)\(leader)</div></header>
+                <div id='alarms'>\(alarms(problems))</div>
+                <section aria-label='Throughput'>\(figures(frame))\(chart(state.history))</section>
+                \(HTML.section("Queues", queues(frame, state)))
+                <div class='columns'>\(workers)\(events)</div>\(checks(state))
+                """)
+    }
+
+    private func alarms(_ alarms: [Alarm]) -> HTML {
+        let pages = site.parts.flatMap(\.remedyLinks)
+        let shown: [HTML] = alarms.prefix(Self.alarmsMax).map { alarm in
+            let remedy: HTML = alarm.remedy.isEmpty ? "" : "<span>→ \(alarm.remedy, max: 300)</span>"
+            let link = pages.first { alarm.remedy.contains($0.command) }?.link ?? ""
+            return .notice(
+                Tone(rawValue: alarm.level.rawValue) ?? .note, "<b>\(alarm.text, max: 600)</b> \(remedy)\(link)")
+        }
+        let rest = alarms.count - shown.count
+        return
+            "\(for: shown, { $0 })\(if: rest > 0, "<p class='hint'><code>gaia status</code> and <code>gaia doctor</code> show \(rest) more.</p>")"
+    }
+
+    private func figures(_ frame: FleetFrame) -> HTML {
+        let failed = frame.subsystems.compactMap { $0.rates?.failed }.reduce(0, +)
+        let running = frame.workers.filter { !$0.isGone && !$0.record.isRelay }.reduce(0) { $0 + $1.record.busy }
+        let waiting = frame.subsystems.compactMap(\.ready).reduce(0, +)
+        let figures: [(title: HTML, value: String?)] = [
+            ("<span class='legend'>Processed/s</span>", Format.rate(frame.ended)),
+            ("<span class='legend failed'>Failed/s</span>", frame.ended == nil ? nil : Format.rate(failed)),
+            ("<a href='/jobs?state=running'>Running</a>", frame.overview == nil ? nil : Format.count(running)),
+            ("In queues", frame.brokerAge == nil ? nil : Format.count(waiting)),
+            (
+                "<a href='/jobs?state=scheduled'>Scheduled</a>, <a href='/jobs?state=retrying'>retrying</a>",
+                frame.overview.map { Format.capped($0.scheduledJobs) }
+            ),
+            ("<a href='/failures'>Failed jobs</a>", frame.overview.map { Format.capped($0.discardedJobs) }),
+        ]
+        return
+            "<dl class='figures'>\(for: figures, { "<div><dt>\($0.title)</dt><dd>\($0.value ?? Format.unknown)</dd></div>" })</dl>"
+    }
+
+    /// One unit of x is one poll, and 0 is now.
+    private func chart(_ history: History) -> HTML {
+        let peak = history.curve.max() ?? 0
+        let width = max(30, history.curve.count - 1)
+        func points(_ curve: [Double]) -> String {
+            curve.enumerated().map { index, rate -> String in
+                let height: Double = 94 * rate / max(1, peak)
+                return "\(index + 1 - curve.count),\(Format.tenths(max(0, 99 - height)))"
+            }.joined(separator: " ")
+        }
+        let line = points(history.curve)
+        return """
+            <figure><svg viewBox='-\(width) 0 \(width) 100' preserveAspectRatio='none' role='img' aria-label='Jobs per second'>\
+            <polygon points='\(min(0, 1 - history.curve.count)),100 \(line) 0,100'/><polyline points='\(line)'/>\
+            \(if: history.failedCurve.contains { $0 > 0 }, "<polyline class='failed' points='\(points(history.failedCurve))'/>")</svg>\
+            <figcaption><span>\(width) s ago</span><span>peak \(Format.rate(peak))/s</span><span>now</span></figcaption></figure>
+            """
+    }
+
+    private func queues(_ frame: FleetFrame, _ state: FleetWatch.State) -> HTML {
+        let paused = Set(state.snapshot.ledger.content?.pauses.map(\.scope) ?? [])
+        let used = frame.subsystems.filter {
+            $0.consumers ?? 0 > 0 || $0.ready ?? 0 > 0 || $0.rates?.ended ?? 0 > 0 || $0.isPaused
+        }
+        return .table(
+            [
+                "Subsystem", "#Waiting", "#Oldest", "#In workers", "#Consumers", "#Processed/s", "#Failed/s",
+                "#Run p95", "",
+            ], used,
+            empty: "No queue with jobs or consumers is known.", bytesMax: 25_000
+        ) { row in
+            let badge: HTML =
+                row.isPaused ? .badge("paused", .note) : row.consumers == 0 ? .badge("no worker", .bad) : ""
+            return [
+                "<a href='\(address("/jobs", ["type": row.name]))'>\(row.name)</a> \(badge)",
+                "\(Format.count(row.ready))",
+                "\(oldest(row, frame, state))", "\(Format.count(row.unacknowledged))", "\(Format.count(row.consumers))",
+                "\(Format.rate(row.rates?.ended))", "\(Format.rate(row.rates?.failed))",
+                "\(Format.latency(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
+            ]
+        }
+    }
+
+    private func oldest(_ row: FleetFrame.SubsystemRow, _ frame: FleetFrame, _ state: FleetWatch.State) -> String {
+        if let backlog = row.backlog, backlog.waiting > 0 { return Format.span(backlog.oldestSeconds) }
+        let queues = frame.queues.filter { $0.queue.subsystem == row.name }
+        if let since = queues.compactMap({ state.unservedSince[$0.queue.name] }).min() {
+            return "≥ \(Format.span(state.now - since))"
+        }
+        return queues.compactMap(\.oldest).max().map { "≈ \(Format.latency($0))" } ?? Format.unknown
+    }
+
+    // MARK: Events
+
+    /// Events contain error messages, and a token cannot be limited to some types.
+    private var showsEvents: Bool { site.settings.hiddenTypes.isEmpty }
+
+    private var events: HTML {
+        guard showsEvents, site.parts.contains(where: { $0.eventToken != nil }) else { return "" }
+        return .section(
+            "Job events", aside: "<span id='events-state' data-keep></span>",
+            "<ol id='events' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
+        )
+    }
+
+    func liveToken() throws -> PageResponse {
+        guard showsEvents else {
+            throw PageError("Events are off, because dashboard.hidden_types is set.", status: 403)
+        }
+        return try eventToken(for: "job.#")
+    }
+
+    // MARK: The findings of gaia doctor
+
+    /// The first finding of each kind, unless alarms report it too: they are more recent.
+    private static func findings(_ state: FleetWatch.State) -> [Finding] {
+        var seen: Set<Fault> = []
+        return state.doctor.content?.findings.filter { !$0.fault.hasAlarm && seen.insert($0.fault).inserted } ?? []
+    }
+
+    private func checks(_ state: FleetWatch.State) -> HTML {
+        guard let report = state.doctor.content else {
+            return .section("Deployment", "<p class='empty'>Checking …</p>")
+        }
+        let firsts = Self.findings(state)
+        let table = HTML.table(["Finding", "Problem", "Remedy"], firsts, empty: "No problems found.", bytesMax: 15_000)
+        { finding in
+            let others = report.findings.count { $0.fault == finding.fault } - 1
+            return [
+                .badge(finding.fault.code, finding.fault.level == .error ? .bad : .warning),
+                "\(finding.message, max: 600)<small>\(finding.place, max: 200)\(if: others > 0, " and \(others) more")</small>",
+                "\(finding.remedy, max: 600)",
+            ]
+        }
+        return .section(
+            "Deployment", aside: "<code>gaia doctor</code> \(Format.span(state.doctor.age(at: state.now) ?? 0)) ago",
+            "\(table)\(for: report.unreachable + report.notChecked, { "<p class='hint'>Not checked: \($0, max: 400)</p>" })"
+        )
+    }
+}

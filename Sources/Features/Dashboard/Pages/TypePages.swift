@@ -1,0 +1,154 @@
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+/// Subsystems and types, their pauses, and the form that enqueues a job.
+extension DashboardPages {
+    func typesPage() async throws -> WebPage {
+        let (types, pauses) = try await (store.jobTypes(), store.pauses())
+        let subsystems = try await store.knownTypes().subsystems.sorted().filter { matches($0) }
+        let takers = try await dashboard.setup.status.takers(store)
+        let paused = Set(pauses.map(\.scope))
+        func name(_ name: String) -> HTML {
+            "<a href='\(address("/jobs", ["type": name]))'>\(name)</a> \(if: paused.contains(name), .badge("paused", .note))"
+        }
+        let pauseTable = HTML.table(
+            ["Paused", "Reason", "#Since", ""], pauses, empty: "Nothing is paused.", bytesMax: 10_000
+        ) {
+            [
+                "<b>\(Pauses.text($0.scope), max: 120)</b>", "\($0.reason, max: 300)", .time($0.since),
+                pauseButton($0.scope, paused),
+            ]
+        }
+        let subsystemTable = HTML.table(
+            ["Subsystem", "Served by", ""], subsystems, empty: "No subsystems found.", bytesMax: 15_000
+        ) {
+            [name($0), "\(takers[$0] ?? "Swift workers")", pauseButton($0, paused)]
+        }
+        let typeTable = HTML.table(
+            ["Type", "#Attempts", "#Time limit", ""], types.filter { matches($0.type.name) },
+            empty: "No types found.", bytesMax: 42_000
+        ) { record in
+            let enqueue: HTML =
+                "<a class='button' href='\(address("/enqueue", ["type": record.type.name]))'>Enqueue</a>"
+            return [
+                "\(name(record.type.name))<small>\(record.summary, max: 240)</small>", "\(record.attemptsMax)",
+                "\(Format.span(record.timeout / .seconds(1)))",
+                "\(if: isOperator, enqueue)\(pauseButton(record.type.name, paused))",
+            ]
+        }
+        let other: HTML = """
+            <form action='/enqueue'><input name='type' aria-label='Another type' placeholder='Another type' required><button>Open form</button></form>
+            """
+        let pauseAll: HTML =
+            paused.contains(Pauses.fleet) ? "" : button("Pause the fleet", "pause", ["scope": Pauses.fleet])
+        return WebPage(
+            title: "Types", menu: "/types", refresh: 5,
+            content: """
+                \(headingWithFilter("Types and subsystems"))\(HTML.section("Pauses", aside: pauseAll, pauseTable))
+                \(HTML.section("Types", aside: isOperator ? other : "", "\(typeTable)<p class='hint'>A type appears here when a worker has reported it.</p>"))\(HTML.section("Subsystems", subsystemTable))
+                """)
+    }
+
+    // MARK: Pauses
+
+    func pauseButton(_ scope: String, _ paused: Set<String>) -> HTML {
+        paused.contains(scope)
+            ? button("Resume", "resume", ["scope": scope]) : button("Pause", "pause", ["scope": scope])
+    }
+
+    func pause() async throws -> Action {
+        let (scope, known) = (self["scope"], try await store.knownTypes())
+        guard scope == Pauses.fleet || known.subsystems.contains(scope) || known.types.contains(scope) else {
+            throw PageError("The fleet has no type or subsystem '\(scope)'. Reload the page.", status: 404)
+        }
+        return Action(
+            target: Pauses.text(scope),
+            question: scope == Pauses.fleet ? "Pause everything? No job starts until you resume." : nil
+        ) {
+            try await store.pause(scope, reason: "by \(user.name)")
+                ? "Paused \(Pauses.text(scope)). Running jobs finish." : nil
+        }
+    }
+
+    func resume() -> Action {
+        let name = Pauses.text(self["scope"])
+        return Action(target: name, question: nil) { try await store.resume(self["scope"]) ? "Resumed \(name)." : nil }
+    }
+
+    // MARK: Enqueue
+
+    /// Remote workers do not report their types, so those have no schema.
+    private func chosenType() async throws -> (type: JobType, summary: String, form: SchemaForm) {
+        let type: JobType
+        do { type = try JobType(validating: self["type"]) } catch { throw PageError("\(error)", status: 404) }
+        if let refusal = try await store.knownTypes().refusal(of: type, suggests: true) {
+            throw PageError(refusal.description, status: 404)
+        }
+        let record = try await store.jobTypes().first { $0.type == type }
+        return (type, record?.summary ?? "", try SchemaForm(record?.schema ?? "{}"))
+    }
+
+    func enqueuePage() async throws -> WebPage {
+        guard isOperator else { throw PageError("Viewers cannot enqueue jobs. Sign in as an operator.", status: 403) }
+        let (type, summary, form) = try await chosenType()
+        // The key is chosen now, so sending the form twice creates one job.
+        let job: HTML = """
+            <div class='fields'><label><span>Key <em>required</em></span>
+            <input name='key' value='manual-\(String(UInt64.random(in: 0..<1 << 50), radix: 36))' required></label>
+            <label>Subject<input name='subject'></label><label>Delay in seconds<input type='number' name='delay' min='0'></label></div>
+            """
+        let inputs: HTML =
+            "\(HTML.section("Payload", aside: "Empty fields are left out", form.html))\(HTML.section("Job", job))"
+        return WebPage(
+            title: "Enqueue", menu: "/types",
+            content: """
+                <header><h1>Enqueue \(type.name)</h1><span class='hint'>\(summary, max: 500)</span></header>
+                <div class='stacked'>\(button("Enqueue", "enqueue", ["type": type.name], isPrimary: true, inputs: inputs))</div>
+                """)
+    }
+
+    /// Writes the job to the ledger. So it has a page at once, and the broker can be away.
+    func enqueue() async throws -> Action {
+        let (type, _, form) = try await chosenType()
+        let payload = try form.payload(fields)
+        let subject = self["subject"].isEmpty ? nil : self["subject"]
+        if let flaw = Job.flaw(inKey: self["key"]) { throw PageError(flaw) }
+        if let subject, let flaw = Job.flaw(inShortText: subject) {
+            throw PageError("The subject is not valid: \(flaw)")
+        }
+        let delay = try number("delay", 0...JobDocument.delayMax.components.seconds) ?? 0
+        let job = Job(
+            type: type, key: self["key"], payload: Array(payload.text.utf8), subject: subject, producer: "dashboard")
+        let verdict = try await check(payload, type: type.name)
+        return Action(
+            target: job.identity.description, question: "Enqueue this job? \(verdict)",
+            destination: address("/job", ["id": job.identity.description])
+        ) {
+            switch try await store.schedule([ScheduleRequest(job: job, payload: payload.text, delay: .seconds(delay))])[
+                0]
+            {
+            case .scheduled: return "The job was enqueued."
+            case .duplicate: return "The same job exists already."
+            case .conflict, .cycle, .upstreamNotAdded:
+                throw PageError("Another job has this key. Choose a different one.", status: 409)
+            }
+        }
+    }
+
+    /// Checks a payload as a worker would, and returns a sentence that says whether that was possible.
+    func check(_ payload: RawJSON, type: String) async throws -> String {
+        guard payload.text.utf8.count <= dashboard.setup.http.payloadBytesMax else {
+            throw PageError(
+                "A payload can have at most \(dashboard.setup.http.payloadBytesMax) bytes (limits.payload_bytes).")
+        }
+        guard let definition = try await dashboard.setup.definitions().first(where: { $0.type.name == type }) else {
+            return "Only its worker can check the payload."
+        }
+        do { _ = try definition.prepare(Array(payload.text.utf8)) } catch {
+            throw PageError("The payload is not valid for \(type): \(error)")
+        }
+        return "The payload is valid."
+    }
+}

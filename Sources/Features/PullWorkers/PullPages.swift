@@ -1,0 +1,62 @@
+import Digests
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+/// What pull workers do, and the buttons for them, in the tables of workers.
+struct PullPages: PageBuilder {
+    /// The most jobs that are listed for one worker.
+    private static let linesMax = 5
+
+    let context: PageContext
+
+    static var part: PagePart {
+        var part = PagePart()
+        part.actions["answer"] = { Self(context: $0).answerSession() }
+        part.actions["drain"] = { Self(context: $0).drainSession() }
+        part.workerCells = { Self(context: $0).cells($1, $2, isBrief: $3) }
+        part.remedyLinks = [("gaia session", "<a href='/workers'>Show workers</a>")]
+        return part
+    }
+
+    private func cells(_ worker: WorkerRecord, _ ledger: LedgerSnapshot, isBrief: Bool) -> WorkerCells? {
+        guard worker.isRemote, worker.state != "gone",
+            let session = ledger.details([SessionRecord].self)?.first(where: { $0.name == worker.name })
+        else { return nil }
+        return WorkerCells(
+            kind: session.kind, busy: session.jobs.count, work: work(of: session, isBrief),
+            buttons: session.status == "draining" ? "" : button("Drain", "drain", ["session": worker.name]))
+    }
+
+    private func work(of session: SessionRecord, _ isBrief: Bool) -> HTML {
+        let jobs: [HTML] = session.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
+            guard let identity = JobIdentity(job.id) else { return "" }
+            let words: [String?] = isBrief || settings.hides(identity.subsystem) ? [] : [job.title, job.note]
+            let facts: [String?] = [
+                job.fraction.map(Format.percent), Format.span(Double(job.runningMilliseconds) / 1_000),
+            ]
+            let text = (words + facts).compactMap(\.self).joined(separator: " · ")
+            return "<div>\(HTML.link(to: identity)) <span class='hint'>\(text, max: 400)</span></div>"
+        }
+        let input: HTML = "<input name='text' aria-label='Your answer' placeholder='Your answer' required>"
+        let hash = Digest.sha256(session.question ?? "")
+        let answer = button("Answer", "answer", ["session": session.name, "question": hash], inputs: input)
+        let question = isBrief || session.answer != nil ? nil : session.question
+        return
+            "\(if: jobs.isEmpty, "idle")\(for: jobs, { $0 })\(with: question, { "<blockquote>\($0, max: 2_000)\(answer)</blockquote>" })"
+    }
+
+    private func answerSession() -> Action {
+        Action(target: self["session"], question: "Send your answer? The session acts on it.") {
+            try await store.answer(session: self["session"], with: self["text"], questionHash: self["question"])
+                ? "The session gets the answer with its next heartbeat." : nil
+        }
+    }
+
+    private func drainSession() -> Action {
+        Action(target: self["session"], question: "Drain this worker? It finishes its jobs and gets no new ones.") {
+            try await store.drain(session: self["session"]) ? "The worker gets no new jobs." : nil
+        }
+    }
+}

@@ -1,0 +1,108 @@
+import FleetHost
+import FleetModel
+import FleetStatus
+import FleetStore
+
+extension Fault {
+    package static let offersStuck = Fault(
+        "offers-stuck", .error, "Jobs wait for a pull worker, but no live worker can take them.", hasAlarm: true)
+    package static let sessionWaiting = Fault(
+        "session-waiting", .warning, "A session has asked a question and waits for a person.", hasAlarm: true)
+}
+
+/// The offers and the pull workers in the status of the fleet.
+struct PullStatus: StatusPart {
+    let affinityWait: Duration
+
+    var webSubsystems: [String] { [SessionTask.type.subsystem] }
+
+    func takers(_ store: FleetStore) async throws -> [String: String] {
+        Dictionary(uniqueKeysWithValues: try await store.pullSubsystems().map { ($0.name, "pull workers") })
+    }
+
+    func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed: Bool) async throws -> StatusReport {
+        let (pulled, stuck) = (ledger.overview.pulled, ledger.overview.stuck)
+        var report = StatusReport()
+        report.backlogs = pulled.mapValues {
+            Backlog(waiting: $0.offered, running: $0.running, workers: $0.workers, oldestSeconds: $0.oldestSeconds)
+        }
+        for worker in ledger.workers { report.workerStates[worker.id] = worker.pullStatus }
+        report.alarms = alarms(stuck, ledger) + questions(ledger.present.filter { $0.pullStatus == "waiting" })
+        report.text = text(report.backlogs, ledger)
+        report.json = ["pull": pulled]
+        let live = ledger.workers.count { $0.isRemote && $0.state == "live" && $0.leaseMilliseconds > 0 }
+        if live > 0 { report.summary = "\(live) pull worker\(live == 1 ? "" : "s")" }
+        report.help = ["STATE   waiting: a session waits for a person; see gaia session list"]
+        if isDetailed { report.details = try await store.sessions(atMost: FleetStore.workersMax) }
+        return report
+    }
+
+    private func alarms(_ stuck: [StuckOffers], _ ledger: LedgerSnapshot) -> [Alarm] {
+        let web = ledger.present.contains(where: \.isRelay) ? "" : "gaia web and "
+        return stuck.filter { !ledger.paused.isPaused(subsystem: $0.subsystem) }.map { stuck in
+            let jobs = stuck.jobs == 1 ? "1 job" : "\(Format.capped(stuck.jobs)) jobs"
+            return Alarm(
+                .bad,
+                "Nobody can take \(jobs) of \(stuck.subsystem), up to \(Format.span(stuck.oldest / .seconds(1))) old: \(stuck.reason).",
+                "start \(web)such a worker; see gaia session list", fault: .offersStuck,
+                place: "subsystem \(stuck.subsystem)")
+        }
+    }
+
+    private func questions(_ asking: [WorkerRecord]) -> [Alarm] {
+        if asking.isEmpty { return [] }
+        let names = Format.list(asking.map(\.name))
+        let (verb, name) = asking.count == 1 ? ("waits", names) : ("wait", "NAME")
+        return [
+            Alarm(
+                .warning, "\(names) \(verb) for a person.",
+                "gaia session show \(name), then gaia session answer \(name) TEXT",
+                fault: .sessionWaiting, place: "session \(names)")
+        ]
+    }
+
+    /// Only counts the pull workers, because there can be hundreds. Empty if the fleet does not use them.
+    private func text(_ backlogs: [String: Backlog], _ ledger: LedgerSnapshot) -> [PrintableText] {
+        let webs = ledger.present.filter(\.isRelay).map(\.name).joined(separator: ", ")
+        let rows = backlogs.sorted { $0.key < $1.key }.compactMap { name, backlog -> [String]? in
+            guard max(backlog.waiting, backlog.running, backlog.workers) > 0 else { return nil }
+            return [
+                name, Format.capped(backlog.waiting), backlog.waiting > 0 ? "\(Int(backlog.oldestSeconds)) s" : "-",
+                Terminal.grouped(backlog.running), Terminal.grouped(backlog.workers),
+            ]
+        }
+        let web: PrintableText = "gaia web: \(webs.isEmpty ? "none" : webs)"
+        if rows.isEmpty { return webs.isEmpty ? [] : [web] }
+        let table = Terminal.table(["pull subsystem", "offered", "oldest", "running", "workers"], rows)
+        return [[table, "to see these workers: gaia session list"].joined(separator: "\n"), web]
+    }
+
+    func explain(_ identity: JobIdentity, _ job: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {
+        if job.state == .running {
+            guard let owner = job.owner, let question = owner.question else { return nil }
+            return (
+                "waiting-for-person",
+                "It is running on \(owner.name), which waits for a person: '\(question)'. "
+                    + "To answer: gaia session answer \(owner.name) TEXT"
+            )
+        }
+        guard let wait = try await store.offerWait(of: identity, affinityWait: affinityWait) else { return nil }
+        switch wait {
+        case .stuck(let reason):
+            return ("no-taker", "Nobody can take it: \(reason). Start such a worker; see gaia session list.")
+        case .paths(let task, let name):
+            return ("paths-in-use", "Its paths are used by the task \(task) on the session \(name).")
+        case .reserved(let lesson):
+            return (
+                "reserved",
+                "It is reserved for sessions that prefer the lesson \(lesson), until pull.affinity_wait_ms has passed."
+            )
+        case .idleWorker:
+            return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
+        case .claim(freeWorkers: 0):
+            return ("offered", "It is offered to pull workers, but all that can take it are busy.")
+        case .claim(let free):
+            return ("offered", "It is offered and waits for a claim. Pull workers with a free slot for it: \(free).")
+        }
+    }
+}

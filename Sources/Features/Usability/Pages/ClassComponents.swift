@@ -1,0 +1,239 @@
+import FleetPages
+import FleetStatus
+import PostgresClient
+
+/// The parts of the teachers' pages. They describe behaviour, not feelings.
+extension Classroom {
+    /// The same as in `usability.alert`.
+    static let noteLengthMax = 500
+
+    func link(_ query: [String: String]) -> String { address("/class", query.merging(["id": id]) { $1 }) }
+    func link(learner: String) -> String { address("/learner", ["class": id, "id": learner]) }
+
+    /// It uses the database's clock, because that of a tablet can be wrong. Running seconds would distract.
+    func age(_ time: PostgresTimestamp) -> String {
+        let seconds = at.seconds - time.seconds
+        return seconds < 60 ? "<1 min" : seconds < 120 ? "1 min" : Format.span(Double(seconds))
+    }
+
+    /// Help counts for an hour, as in the order of alerts.
+    private func help(_ time: PostgresTimestamp?) -> String? {
+        time.flatMap { at.seconds - $0.seconds < 3_600 ? "helped \(age($0)) ago" : nil }
+    }
+
+    func heading(view: String) -> HTML {
+        let tabs: [HTML] = [("", "Now"), ("history", "History"), ("earlier", "Snapshots")].map { name, title in
+            "<a href='\(link(["view": name]))'\(if: name == view, " aria-current='page'")>\(title)</a>"
+        }
+        return """
+            <header><div><h1>\(title, max: 200)</h1><span class='hint'>\(presentCount) of \(learnerCount) here now</span></div>\
+            <nav aria-label='Views'>\(for: tabs, { $0 })</nav></header>
+            """
+    }
+
+    var notices: HTML {
+        let slow: HTML =
+            isFleetSlow
+            ? "Events arrive late, so alerts can be late too."
+            : "The app is slow for \(delayedCount) of \(presentCount) learners. Their pace does not count as struggling."
+        return """
+            \(if: isFleetSlow || delayedCount > 0, .notice(.warning, "<b>System slow.</b> \(slow)"))\
+            \(if: teacher == nil, .notice(.warning, "<b>No teacher.</b> The alerts of this class escalate at once."))
+            """
+    }
+
+    // MARK: Alerts
+
+    var feed: HTML {
+        let others: [HTML] = elsewhere.map {
+            "<a class='more' href='\(address("/class", ["id": $0.id]))'>\($0.waiting) waiting in \($0.title, max: 100)</a>"
+        }
+        let more = queuedCount + max(0, activeCount - alerts.count)
+        let queued: HTML = "<p class='more'>\(more) more queued. Answer an open alert to see the next.</p>"
+        return .section(
+            "Who needs help", aside: "not yet helped first",
+            """
+            <div id='feed' data-class='\(id)'>\(for: alerts, card)</div>\
+            \(if: more == 0, "<p class='empty'>No alerts right now.</p>")\(if: more > 0, queued)\(for: others, { $0 })
+            """)
+    }
+
+    private func card(_ alert: Alert) -> HTML {
+        let tone = alert.state == "acknowledged" ? "active" : "struggling"
+        return """
+            <article id='alert-\(String(alert.id))' class='\(tone)' data-alert='\(String(alert.id))' data-learner='\(alert.learner)'>\
+            <header><h3><a href='\(link(learner: alert.learner))'>\(alert.name, max: 100)</a></h3>\
+            <span class='badge'>\(Detector.certainty(of: alert.score)) struggling</span></header>\
+            <p class='hint'>for \(age(alert.createdAt))\(HTML.item(alert.item)) · \
+            \(if: alert.state != "open", "<b>\(alert.status)</b> · ")\(help(alert.helpedAt) ?? "not yet helped")</p>\
+            <details><summary><span>\(for: alert.reasons, { "<span>\($0)</span>" })</span><small>More</small></summary>\
+            \(alert.evidence.isEmpty ? "<p class='hint'>The events are on the learner’s page.</p>" : alert.events)</details>\
+            \(alert.buttons(back: nil))</article>
+            """
+    }
+
+    /// An alert in a history.
+    func entry(_ alert: Alert, back: String) -> HTML {
+        let outcomes: [String: HTML] = [
+            "recovered": .badge("recovered", .good), "struggled_again": .badge("struggled again", .warning),
+            "left": .badge("left", .note), "unknown": .badge("outcome unknown", .note),
+        ]
+        // Snapshots are 10 seconds apart, so this is the first one with the alert.
+        let snapshot = link(["view": "earlier", "at": String(alert.createdAt.seconds + 10)])
+        let answer: HTML = """
+            <details aria-label='Answer'><summary>\(alert.state == "ended" ? "Add a note" : "Answer")</summary>\
+            \(alert.buttons(back: back))</details>
+            """
+        return """
+            <li id='entry-\(String(alert.id))'><header><h3><a href='\(link(learner: alert.learner))'>\(alert.name, max: 100)</a></h3>\
+            <a href='\(snapshot)'>\(HTML.clock(alert.createdAt.iso8601))</a></header>\
+            <p class='hint'>\(alert.reasons.joined(separator: " · "))\(HTML.item(alert.item))</p>\
+            <p>\(alert.status) \(outcomes[alert.outcome ?? ""] ?? "")</p>\
+            \(with: alert.intervention, { "<blockquote>\($0, max: 2_500)</blockquote>" })\
+            \(if: !alert.evidence.isEmpty, "<details><summary>Events</summary>\(alert.events)</details>")\
+            \(if: alert.state != "helped" && alert.state != "false_alarm", answer)</li>
+            """
+    }
+
+    // MARK: Learners and lessons
+
+    func grid(of total: Int) -> HTML {
+        let counts = LearnerState.allCases.map { state in (state, learners.count { $0.state == state }) }
+        return .section(
+            "Learners",
+            aside:
+                "\(for: counts.filter { $0.1 > 0 }, { "<span class='state \($0.0.rawValue)'>\($0.1) \($0.0.word)</span>" })",
+            """
+            <div id='learners'>\(for: learners, tile)</div>\
+            \(if: total == 0, "<p class='empty'>Learners appear with their first event.</p>")\
+            \(if: total > learners.count, "<p class='hint'>\(total - learners.count) more are not shown.</p>")
+            """)
+    }
+
+    private func tile(_ learner: Learner) -> HTML {
+        """
+        <a id='learner-\(learner.id)' class='\(learner.state.rawValue)' href='\(link(learner: learner.id))'>\
+        <b>\(learner.name, max: 100)</b><span class='state'>\(learner.state.word)</span>\
+        <small>\(age(learner.since))\(HTML.item(learner.item))</small>\(with: help(learner.helpedAt), { "<small>\($0)</small>" })</a>
+        """
+    }
+
+    var heatMap: HTML {
+        let lessons = Dictionary(grouping: heat, by: \.lesson).sorted { Format.precedes($0.key, $1.key) }
+        let maps: [HTML] = lessons.map { lesson, unsorted in
+            let items = unsorted.sorted { Format.precedes($0.item, $1.item) }
+            let hardest = items.filter { $0.struggled > 0 }.max { $0.struggled < $1.struggled }
+            return """
+                <p><b>\(lesson, max: 200)</b>\(with: hardest, { "\(HTML.item($0.item)) held up \($0.struggled) of \($0.learners)" })</p>\
+                <ol class='heat'>\(for: items, { $0.cell })</ol>
+                """
+        }
+        return .section(
+            "Where the class struggles", aside: "share of learners on each item",
+            "\(for: maps, { $0 })\(if: maps.isEmpty, "<p class='empty'>Items appear with their first answer.</p>")")
+    }
+
+    var satisfaction: HTML {
+        let lessons: [HTML] = ratings.map { rating in
+            """
+            <li><header><h3>\(rating.lesson, max: 200)</h3><span>★ <b>\(Format.tenths(rating.mean))</b> of 5 · \
+            \(rating.count) \(rating.count == 1 ? "rating" : "ratings")</span></header>\
+            \(for: rating.comments, { "<blockquote>\($0, max: 500)</blockquote>" })</li>
+            """
+        }
+        return .section(
+            "Satisfaction", aside: "as learners rated each lesson",
+            "<ol class='history'>\(for: lessons, { $0 })</ol>\(if: lessons.isEmpty, "<p class='empty'>There are no ratings.</p>")"
+        )
+    }
+
+    var timeline: HTML {
+        let marks: [(at: String, line: HTML)] = alerts.map {
+            let at = $0.createdAt.iso8601
+            return (at, "<li>\(HTML.clock(at))<span class='state struggling'><b>alert</b> · \($0.status)</span></li>")
+        }
+        let lines = (marks + events.map { (at: $0.at, line: $0.line) }).sorted { $0.at > $1.at }
+        return .section(
+            "Timeline", aside: "the latest events first", "<ol class='events'>\(for: lines, { $0.line })</ol>")
+    }
+}
+
+extension Classroom.Alert {
+    fileprivate var status: HTML {
+        switch state {
+        case "acknowledged": "\(teacher ?? "", max: 100) is on it"
+        case "helped": "helped by \(teacher ?? "", max: 100)"
+        case "false_alarm": "not struggling, says \(teacher ?? "", max: 100)"
+        default: "\(state)"
+        }
+    }
+
+    fileprivate var events: HTML {
+        "\(for: evidence, { "<h4>\($0.text)</h4><ol class='events'>\(for: $0.events, { $0.line })</ol>" })"
+    }
+
+    /// Two forms, so that Enter in the note means "Helped".
+    ///
+    /// - Parameter back: the page to open afterwards; nil for the class.
+    fileprivate func buttons(back: String?) -> HTML {
+        let fields = HTML.hidden(["alert": String(id), "back": back].compactMapValues { $0 })
+        let isWaiting = state != "acknowledged" && state != "ended"
+        let acknowledge: HTML = """
+            <form method='post' action='/answer'>\(fields)<button class='primary' name='answer' value='acknowledged'>I am on it</button></form>
+            """
+        return """
+            <div class='answers'>\(if: isWaiting, acknowledge)<form id='close-\(String(id))' method='post' action='/answer'>\(fields)\
+            <button\(if: !isWaiting, " class='primary'") name='answer' value='helped'>Helped</button>\
+            <button name='answer' value='false_alarm'>Not struggling</button>\
+            <input name='note' maxlength='\(Classroom.noteLengthMax)' autocomplete='off' aria-label='Note' \
+            placeholder='What did you do? (optional)'></form></div>
+            """
+    }
+}
+
+extension Classroom.Event {
+    private static let words: [String: (String, Tone)] = [
+        "correct": ("right answer", .good), "error": ("wrong answer", .bad), "hint": ("opened a hint", .note),
+        "undo": ("undid a step", .note), "click": ("clicked", .note), "help": ("asked for help", .warning),
+        "leave": ("left", .note), "finish": ("finished", .good),
+    ]
+
+    fileprivate var line: HTML {
+        let (word, tone) = Self.words[kind] ?? (kind, .note)
+        return """
+            <li>\(HTML.clock(at))<span class='state \(tone.rawValue)'>\(word)\(with: answer ?? target, { " <code>\($0, max: 80)</code>" })\
+            <span class='hint'>\(HTML.item(item))\(with: durationMs, { " · \(Format.span(Double($0) / 1_000))" })</span></span></li>
+            """
+    }
+}
+
+extension Classroom.Heat {
+    fileprivate var cell: HTML {
+        let percent = (100 * struggled + learners / 2) / max(1, learners)
+        // One learner alone says little about an item.
+        let level = min(struggled, percent >= 30 ? 3 : percent >= 15 ? 2 : 1)
+        return
+            "<li data-level='\(level)'><span>\(item, max: 60)</span><b>\(percent)%</b><small>\(struggled) of \(learners)</small></li>"
+    }
+}
+
+extension HTML {
+    /// A time in ISO 8601 and UTC, which the script shows in the browser's time zone.
+    static func clock(_ time: String) -> HTML {
+        "<time data-clock datetime='\(time)'>\(time)</time>"
+    }
+
+    /// An item at the end of a line. A number needs the word before it; a name does not.
+    fileprivate static func item(_ item: String?) -> HTML {
+        "\(with: item, { " · \(if: $0.first?.isNumber == true, "item ")\($0, max: 60)" })"
+    }
+}
+
+extension LearnerState {
+    var word: String { self == .systemSlow ? "system slow" : rawValue }
+}
+
+extension PostgresTimestamp {
+    /// Since 1970.
+    var seconds: Int { Int(microsecondsSinceUnixEpoch / 1_000_000) }
+}

@@ -1,0 +1,36 @@
+import AMQPClient
+import FleetConfiguration
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetWeb
+
+extension FleetConfiguration {
+    /// The address of the broker's management plugin; nil if none is configured.
+    package func management(fallback: AMQPConfiguration) throws -> ManagementAddress? {
+        guard let managementURL else { return nil }
+        do { return try ManagementAddress(url: managementURL, fallback: fallback) } catch {
+            throw ConfigurationError("management.url", "\(error)")
+        }
+    }
+
+    package func statusParts() throws -> StatusParts {
+        let added = features.on.map(\.topology)
+        return StatusParts(
+            try features.on.compactMap { try $0.status(self) }, schemas: features.schemas,
+            topology: AMQPTopology(
+                exchanges: added.flatMap(\.exchanges), queues: added.flatMap(\.queues),
+                bindings: added.flatMap(\.bindings)))
+    }
+
+    /// The pages of all features that are on.
+    package func site(_ http: HTTPConfiguration) throws -> Site {
+        let setup = PageSetup(
+            http: http, management: try management(fallback: http.amqp), status: try statusParts(),
+            subsystems: features.subsystems
+        ) { try await features.definitions() }
+        return try Site(
+            http, settings(PageSettings.self), parts: features.on.compactMap { try $0.pages(setup, settings: self) },
+            roles: features.on.flatMap(\.roles), logger: logger)
+    }
+}

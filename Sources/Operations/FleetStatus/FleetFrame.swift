@@ -1,0 +1,119 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// The content of a frame, independent of the size of the terminal.
+package struct FleetFrame: Sendable {
+    package struct SubsystemRow: Sendable {
+        package let name: String
+        /// Ready messages in both of its queues; nil if the broker has neither.
+        package let ready: Int?
+        package let consumers: Int?
+        /// Unacknowledged deliveries, from the broker or else from the workers' last reports.
+        package let unacknowledged: Int?
+        /// If it has one, the three numbers above include its waiting jobs, and count its workers and running jobs.
+        package let backlog: Backlog?
+        package let rates: SubsystemRates?
+        package let isPaused: Bool
+    }
+
+    package struct QueueRow: Sendable {
+        package let queue: BrokerSnapshot.Queue
+        /// The estimated wait of its oldest job, in seconds: the 95th percentile of the jobs delivered last. Nil if the queue is
+        /// empty or no job was delivered.
+        package let oldest: Double?
+        package let isPaused: Bool
+    }
+
+    package struct WorkerRow: Sendable {
+        package let record: WorkerRecord
+        /// See ``StatusReport/workerStates``.
+        package let status: String?
+        /// Jobs per second.
+        package let ended: Double?
+        package let notices: [String]
+
+        package var isGone: Bool { record.state == "gone" }
+        package var hasLapsed: Bool { !isGone && record.leaseMilliseconds <= 0 }
+    }
+
+    package let subsystems: [SubsystemRow]
+    package let queues: [QueueRow]
+    /// Workers with an expired lease come first, stopped workers last. Remote workers follow the others, because there can be hundreds.
+    package let workers: [WorkerRow]
+    package let overview: FleetOverview?
+    package let alarms: [Alarm]
+    package let curve: [Double]
+    package let help: [String]
+    package let ledgerAge: Double?
+    package let brokerAge: Double?
+    /// Seconds between refreshes, which decides when an answer is too old.
+    package let interval: Double
+
+    /// - Parameters:
+    ///   - now: the current time in seconds, on the clock of the snapshot.
+    ///   - interval: seconds between refreshes.
+    package init(_ snapshot: FleetSnapshot, _ history: History, now: Double, interval: Double) {
+        let ledger = snapshot.ledger.content
+        let workers = ledger?.workers ?? []
+        let (present, reports) = (ledger?.present ?? [], ledger?.reports ?? [])
+        let pauses = Pauses(ledger?.pauses.map(\.scope) ?? [])
+        let rates = history.rates
+        let queues = snapshot.broker.content?.queues ?? []
+
+        let names = Set(snapshot.known).union(ledger?.subsystems ?? []).union(present.flatMap(\.subsystems)).sorted()
+        subsystems = names.map { name in
+            let own = queues.filter { $0.subsystem == name }
+            func sum(_ values: [Int?]) -> Int? {
+                let known = values.compactMap { $0 }
+                return known.isEmpty ? nil : known.reduce(0, +)
+            }
+            let loads = present.flatMap(\.load).filter { $0.name == name }
+            let reported = ledger == nil ? nil : loads.reduce(0) { $0 + $1.busy + $1.waiting }
+            let backlog = ledger?.backlog(of: name)
+            return SubsystemRow(
+                name: name, ready: sum(own.map(\.ready) + [backlog?.waiting]),
+                consumers: backlog?.workers ?? sum(own.map(\.consumers)),
+                unacknowledged: backlog?.running ?? sum(own.map(\.unacknowledged)) ?? reported, backlog: backlog,
+                rates: rates[name],
+                isPaused: pauses.isPaused(subsystem: name))
+        }
+        self.queues = queues.map { queue in
+            let waited = queue.subsystem.flatMap { rates[$0]?.queued.quantile(0.95) }
+            return QueueRow(
+                queue: queue, oldest: (queue.ready ?? 0) > 0 ? waited : nil,
+                isPaused: queue.subsystem.map(pauses.isPaused(subsystem:)) ?? false)
+        }
+        // Remote workers leave all the time, and gaia web registers again when the subsystems change.
+        let rows = workers.filter { $0.isDirect || $0.state != "gone" || $0.lostSeconds != nil }.map { worker in
+            WorkerRow(
+                record: worker, status: reports.compactMap { $0.workerStates[worker.id] }.first,
+                ended: history.ended(worker: worker.id),
+                notices: worker.state == "gone"
+                    ? [] : worker.load.flatMap { load in load.notices.map { "\(load.name): \($0)" } })
+        }
+        func order(_ row: WorkerRow) -> Int {
+            if row.isGone { return 4 }
+            if !row.record.isRemote { return row.hasLapsed ? 0 : 1 }
+            return row.hasLapsed || row.status == "waiting" ? 2 : 3
+        }
+        self.workers = rows.sorted {
+            if order($0) != order($1) { return order($0) < order($1) }
+            if $0.record.name == $1.record.name { return $0.record.id < $1.record.id }
+            return Format.precedes($0.record.name, $1.record.name)
+        }
+        overview = ledger?.overview
+        alarms = AlarmRules(snapshot: snapshot, history: history, now: now, interval: interval).alarms
+        (curve, help) = (history.curve, reports.flatMap(\.help))
+        (ledgerAge, brokerAge) = (snapshot.ledger.age(at: now), snapshot.broker.age(at: now))
+        self.interval = interval
+    }
+
+    /// Finished jobs per second in the whole fleet; nil if no worker reports it.
+    package var ended: Double? {
+        let known = subsystems.compactMap { $0.rates?.ended }
+        return known.isEmpty ? nil : known.reduce(0, +)
+    }
+
+    package var presentWorkers: Int { workers.count { !$0.isGone } }
+}

@@ -1,0 +1,120 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// A snapshot of the ledger.
+package struct LedgerSnapshot: Sendable {
+    package var overview: FleetOverview
+    package var workers: [WorkerRecord]
+    package var pauses: [PauseRecord]
+    /// All subsystems that ever had a worker.
+    package var subsystems: Set<String>
+    /// One for each feature that has a ``StatusPart``.
+    package var reports: [StatusReport] = []
+
+    package init(
+        overview: FleetOverview, workers: [WorkerRecord], pauses: [PauseRecord] = [], subsystems: Set<String> = []
+    ) {
+        (self.overview, self.workers, self.pauses, self.subsystems) = (overview, workers, pauses, subsystems)
+    }
+
+    package init(reading store: FleetStore, _ parts: StatusParts, isDetailed: Bool = false) async throws {
+        self.init(
+            overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
+            subsystems: try await store.knownTypes().subsystems)
+        for part in parts.all { reports.append(try await part.report(store, self, isDetailed: isDetailed)) }
+    }
+
+    /// The workers that have neither stopped nor died. Their leases can have expired.
+    package var present: [WorkerRecord] { workers.filter { $0.state != "gone" } }
+    package var paused: Pauses { Pauses(pauses.map(\.scope)) }
+
+    package func backlog(of subsystem: String) -> Backlog? { reports.compactMap { $0.backlogs[subsystem] }.first }
+
+    /// The ``StatusReport/details`` of this type.
+    package func details<Details>(_: Details.Type) -> Details? { reports.compactMap { $0.details as? Details }.first }
+}
+
+extension WorkerRecord {
+    /// It consumes from the broker, and runs the jobs itself.
+    package var isDirect: Bool { mode == .push }
+    /// It gets its jobs from `gaia web`. Such workers come and go, and there can be hundreds.
+    package var isRemote: Bool { mode == .pull }
+    /// It is the part of `gaia web` that takes jobs from the broker for remote workers.
+    package var isRelay: Bool { mode == .intake }
+}
+
+/// A snapshot of the broker.
+package struct BrokerSnapshot: Sendable {
+    package struct Queue: Sendable {
+        package var name: String
+        /// The number of ready messages; nil if the queue does not exist.
+        package var ready: Int?
+        package var consumers: Int?
+        /// The number of unacknowledged deliveries; nil without the management plugin.
+        package var unacknowledged: Int?
+
+        /// The subsystem whose jobs it contains; nil for the other queues of the fleet.
+        package var subsystem: String? {
+            name.hasPrefix(FleetBroker.jobsQueue("")) ? FleetBroker.subsystem(ofQueue: name) : nil
+        }
+
+        package init(name: String, ready: Int?, consumers: Int?, unacknowledged: Int? = nil) {
+            (self.name, self.ready, self.consumers) = (name, ready, consumers)
+            self.unacknowledged = unacknowledged
+        }
+    }
+
+    package var queues: [Queue]
+    /// Alarms such as `rabbit@host is short of memory`, or `The broker is low on memory` without the management plugin.
+    package var alarms: [String]
+    /// Why the configured management plugin did not answer; nil if it did, or if none is configured.
+    package var managementFault: String?
+
+    package init(queues: [Queue], alarms: [String] = [], managementFault: String? = nil) {
+        (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)
+    }
+
+    /// - Parameter alarm: the result of ``AMQPSession/alarm()``.
+    package init(queues: [Queue], alarm: String?) {
+        self.init(queues: queues, alarms: alarm.map { ["The broker is \($0)"] } ?? [])
+    }
+}
+
+/// The last answer of a server. Times are seconds on a monotonic clock.
+package struct LastAnswer<Content: Sendable>: Sendable {
+    package var content: Content?
+    package var seenAt: Double?
+    /// Why the last poll failed; nil if it succeeded.
+    package var fault: String?
+
+    package init() {}
+
+    package mutating func saw(_ content: Content, at now: Double) {
+        (self.content, seenAt, fault) = (content, now, nil)
+    }
+
+    package mutating func failed(_ fault: String) { self.fault = fault }
+
+    package mutating func note(_ answer: Result<Content, WatchFault>, at now: Double) {
+        switch answer {
+        case .success(let content): saw(content, at: now)
+        case .failure(let fault): failed(fault.description)
+        }
+    }
+
+    /// Seconds since the last answer; nil if there was none.
+    package func age(at now: Double) -> Double? { seenAt.map { max(0, now - $0) } }
+}
+
+/// Everything that the watches know about the fleet.
+package struct FleetSnapshot: Sendable {
+    package var ledger = LastAnswer<LedgerSnapshot>()
+    package var broker = LastAnswer<BrokerSnapshot>()
+    /// Subsystems that are shown even if no worker serves them.
+    package var known: [String]
+    /// When the watches started.
+    package var startedAt: Double
+
+    package init(known: [String], startedAt: Double) { (self.known, self.startedAt) = (known, startedAt) }
+}

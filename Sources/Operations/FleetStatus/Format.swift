@@ -1,0 +1,91 @@
+import FleetStore
+import Foundation
+
+/// Formats numbers, durations and names for display.
+package enum Format {
+    package static let unknown = "–"
+
+    package static func count(_ number: Int) -> String {
+        var text = ""
+        for (index, digit) in String(number.magnitude).reversed().enumerated() {
+            if index > 0, index % 3 == 0 { text.append(",") }
+            text.append(digit)
+        }
+        return (number < 0 ? "-" : "") + String(text.reversed())
+    }
+
+    package static func count(_ number: Int?) -> String { number.map(count) ?? unknown }
+
+    package static func jobs(_ number: Int) -> String { number == 1 ? "1 job" : "\(count(number)) jobs" }
+
+    /// A count that stops at ``FleetOverview/countMax``.
+    package static func capped(_ number: Int) -> String {
+        number >= FleetOverview.countMax ? count(FleetOverview.countMax) + "+" : count(number)
+    }
+
+    /// A fraction from 0 to 1.
+    package static func percent(_ fraction: Double) -> String { "\(fraction > 0 ? Int(min(fraction, 1) * 100) : 0) %" }
+
+    /// A number per second.
+    package static func rate(_ rate: Double?) -> String {
+        guard let rate else { return unknown }
+        return rate >= 99.95 ? count(Int(rate.rounded())) : tenths(rate)
+    }
+
+    package static func tenths(_ number: Double) -> String {
+        let tenths = Int((number * 10).rounded())
+        return "\(tenths / 10).\(tenths % 10)"
+    }
+
+    /// A latency in seconds, in five characters.
+    package static func latency(_ seconds: Double?) -> String {
+        guard let seconds else { return unknown }
+        if seconds < 0.001 { return "<1ms" }
+        if seconds < 0.9995 { return "\(Int((seconds * 1_000).rounded()))ms" }
+        if seconds < 9.95 { return tenths(seconds) + "s" }
+        return span(seconds).filter { $0 != " " }
+    }
+
+    /// The median and the 95th percentile.
+    package static func quantiles(_ counts: LatencyCounts?) -> String {
+        guard let counts, let half = counts.quantile(0.5), let most = counts.quantile(0.95) else { return unknown }
+        return "\(latency(half))/\(latency(most))"
+    }
+
+    /// A duration in one unit, such as `45 s`, `12 min`, `3 h` or `2 d`.
+    package static func span(_ seconds: Double) -> String {
+        let whole = Int(max(0, seconds).rounded())
+        if whole < 100 { return "\(whole) s" }
+        if whole < 100 * 60 { return "\(whole / 60) min" }
+        return whole < 48 * 3_600 ? "\(whole / 3_600) h" : "\(whole / 86_400) d"
+    }
+
+    /// Sorts numbers in names by value: `worker-2` comes before `worker-10`.
+    package static func precedes(_ one: String, _ other: String) -> Bool {
+        switch one.compare(other, options: .numeric) {
+        case .orderedAscending: true
+        case .orderedDescending: false
+        // Equal numbers, as in `w1` and `w01`.
+        case .orderedSame: one < other
+        }
+    }
+
+    /// The first names in order, and the number of the others.
+    package static func list(_ names: [String]) -> String {
+        let names = names.sorted(by: precedes)
+        let shown = names.prefix(AlarmThresholds.namesMax).joined(separator: ", ")
+        let rest = names.count - AlarmThresholds.namesMax
+        return rest > 0 ? "\(shown) and \(rest) more" : shown
+    }
+
+    /// A sparkline of the last `width` points, scaled to the highest.
+    package static func curve(_ points: [Double], width: Int) -> String {
+        let shown = points.suffix(max(0, width))
+        let highest = shown.max() ?? 0
+        let steps = Array("▁▂▃▄▅▆▇█")
+        return String(
+            shown.map {
+                highest > 0 ? steps[min(steps.count - 1, Int($0 / highest * Double(steps.count - 1) + 0.5))] : "▁"
+            })
+    }
+}

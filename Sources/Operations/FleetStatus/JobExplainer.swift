@@ -1,0 +1,328 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// The state of a job and the reason for it.
+package struct JobExplanation: Encodable, Sendable {
+    package struct Event: Encodable, Sendable {
+        package let at: String
+        package let what: String
+    }
+
+    let job: String
+    /// One word, for scripts.
+    package let cause: String
+    package let sentence: String
+    package let timeline: [Event]
+
+    package init(job: String, cause: String, sentence: String, timeline: [Event]) {
+        (self.job, self.cause, self.sentence, self.timeline) = (job, cause, sentence, timeline)
+    }
+
+    package var text: PrintableText {
+        var lines: [PrintableText] = ["\(job)", "  \(sentence)"]
+        if ["waiting-for-jobs", "blocked"].contains(cause) {
+            lines.append("  To see its workflow: gaia job tree \(job)")
+        }
+        return (lines + timeline.map { "    \($0.at)  \($0.what)" }).joined(separator: "\n")
+    }
+}
+
+/// Says in one sentence what a job waits for, and lists what happened to it.
+package struct JobExplainer: Sendable {
+    private let store: FleetStore
+    private let parts: StatusParts
+    private let hidesMessages: Bool
+    private let queueStatus: @Sendable (String) async throws -> BrokerSnapshot.Queue?
+
+    /// - Parameters:
+    ///   - hidesMessages: leaves out error messages and progress notes, which can quote the payload.
+    ///   - queueStatus: returns nil if the broker does not answer.
+    package init(
+        store: FleetStore, parts: StatusParts, hidesMessages: Bool = false,
+        queueStatus: @escaping @Sendable (String) async throws -> BrokerSnapshot.Queue?
+    ) {
+        (self.store, self.parts) = (store, parts)
+        (self.hidesMessages, self.queueStatus) = (hidesMessages, queueStatus)
+    }
+
+    package func explain(_ record: JobRecord, _ job: JobDiagnostics) async throws -> JobExplanation {
+        let (cause, sentence) = try await verdict(record, job)
+        return JobExplanation(
+            job: "\(record.identity)", cause: cause, sentence: sentence, timeline: timeline(record, job))
+    }
+
+    private func verdict(
+        _ record: JobRecord, _ job: JobDiagnostics
+    ) async throws -> Verdict {
+        switch job.state {
+        case .succeeded:
+            return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
+        case .discarded where job.claimedAt == nil:
+            return (
+                "discarded",
+                "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again: "
+                    + "gaia dead replay \(record.identity)"
+            )
+        case .discarded:
+            return (
+                "discarded",
+                "It failed after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). "
+                    + "To run it again: gaia dead replay \(record.identity)"
+            )
+        case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
+        case .indeterminate:
+            return (
+                "indeterminate",
+                "Its worker died while it ran, and it is not safe to retry: \(lastError(record)). "
+                    + "Find out whether it took effect, then: gaia job resolve \(record.identity)"
+            )
+        case _ where try await store.overview().isStandby:
+            return (
+                "standby",
+                "Its state is \(job.state.rawValue) on a read-only standby, which cannot tell why. Connect to the primary."
+            )
+        case .running:
+            if let owner = job.owner, owner.isOwner { return try await running(record.identity, job, on: owner) }
+            let next = job.isRepeatable ? "runs again" : "becomes indeterminate"
+            return (
+                "worker-lost",
+                "Attempt \(job.attempt)\(by(job)) was lost with its worker. The job \(next) when another worker takes it. "
+                    + (try await waiting(record, job)).sentence
+            )
+        case .scheduled where job.waitsForJobs: return try await upstream(of: record.identity)
+        case .scheduled, .retrying, .queued: return try await waiting(record, job)
+        }
+    }
+
+    private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
+
+    private func running(_ identity: JobIdentity, _ job: JobDiagnostics, on owner: JobDiagnostics.Owner) async throws
+        -> Verdict
+    {
+        if let request = job.cancelRequest {
+            return (
+                "cancelling", "It is running on \(owner.name) and was cancelled at \(request.at): \(request.reason)."
+            )
+        }
+        if !owner.isConnected {
+            return (
+                "worker-silent",
+                "It is running on \(owner.name), which has lost its connection to the database. If it does not reconnect "
+                    + "soon, another worker runs the job."
+            )
+        }
+        if let verdict = try await verdictOfFeature(identity, job) { return verdict }
+        if let lock = job.awaitedLock {
+            let holder = lock.holder.map { "held by \($0)\(lock.worker.map { " on \($0)" } ?? "")" } ?? "just released"
+            return (
+                "waiting-for-lock", "It is running on \(owner.name) and waits for the lock '\(lock.name)', \(holder)."
+            )
+        }
+        var sentence = "It is running on \(owner.name), attempt \(job.attempt) of \(job.attemptsMax)"
+        if let (fraction, note) = job.progress {
+            sentence +=
+                ", \(Format.percent(Double(fraction) ?? 0)) done\(note.map { hidesMessages ? "" : " (\($0))" } ?? "")"
+        }
+        if let locks = job.heldLocks { sentence += ", holding \(locks)" }
+        if job.waiters > 0 { sentence += "; \(job.waiters) duplicates wait for its result" }
+        return ("running", sentence + ".")
+    }
+
+    private func waiting(
+        _ record: JobRecord, _ job: JobDiagnostics
+    ) async throws -> Verdict {
+        if let pause = job.pause {
+            let reason = pause.reason.isEmpty ? "" : " (\(pause.reason))"
+            let scope = pause.scope == Pauses.fleet ? "all" : pause.scope
+            return (
+                "paused",
+                "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason). To resume: gaia resume \(scope)"
+            )
+        }
+        if job.state == .queued, let verdict = try await verdictOfFeature(record.identity, job) { return verdict }
+        let leads = try await store.leader()?.leads == true
+        let orphan = leads ? "" : " There is no leader to publish it: start gaia dispatcher."
+        if let wait = job.wait, wait > .zero, let time = job.notBefore, job.scheduledReason != "held" {
+            let pause =
+                wait < .seconds(100) ? "\(Format.tenths(wait / .seconds(1))) s" : Format.span(wait / .seconds(1))
+            if job.state == .scheduled, !record.errors.contains(#""kind""#) {
+                return ("scheduled", "It is scheduled to run in \(pause), at \(time).\(orphan)")
+            }
+            let isThrottled = lastKind(record) == "throttled"
+            return (
+                isThrottled ? "rate-limited" : "retrying",
+                "Its next attempt (\(job.attempt + 1) of \(job.attemptsMax)) is in \(pause), at \(time), because "
+                    + "\(isThrottled ? "it was rate limited" : "it failed"): \(lastError(record)).\(orphan)"
+            )
+        }
+        if job.scheduledReason != nil, !leads { return ("no-leader", "It is due.\(orphan)") }
+        let queue = try await queue(record.identity.subsystem, isUrgent: job.isUrgent)
+        if job.scheduledReason != nil, queue.cause == "queued" {
+            return (
+                "due",
+                job.state == .running
+                    ? "The leader will publish it."
+                    : "It is due. The leader publishes it now, unless an open transaction has locked it."
+            )
+        }
+        guard job.scheduledReason == nil else { return (queue.cause, "It is due. \(queue.sentence)") }
+        if job.isMessageLost {
+            return ("message-lost", "Its message is lost.\(leads ? " The leader will publish it again." : orphan)")
+        }
+        let seen =
+            job.messageSeenAt.map { "It has waited for its message since \($0) or earlier." }
+            ?? "It waits for its message."
+        let check =
+            leads
+            ? "If its message is lost, the leader publishes it again."
+            : "No dispatcher leads, so a lost message is not replaced: start gaia dispatcher."
+        return (queue.cause, "\(seen) \(queue.sentence) \(check)")
+    }
+
+    /// What a job waits for that names other jobs in `after`.
+    private func upstream(of job: JobIdentity) async throws -> Verdict {
+        let (groups, total) = try await store.related(to: job, upstream: true)
+        let orphan =
+            try await store.leader()?.leads == true ? "" : " There is no leader to release it: start gaia dispatcher."
+        let open = groups.filter { group in
+            let hasEnded = group.state == "dead-lettered" || JobState(rawValue: group.state)?.isFinal == true
+            return group.state != "succeeded" && !(group.always && hasEnded)
+        }
+        guard let first = open.first, let example = first.examples.first else {
+            return ("due", "The jobs that it waited for have ended; the dispatcher will release it.\(orphan)")
+        }
+        if let reason = blockage(first) { return ("blocked", "It is blocked, because \(reason)\(orphan)") }
+        if let blocked = try await store.blockedUpstream(of: job),
+            let reason = try await store.related(to: blocked, upstream: true).groups.first.flatMap(blockage)
+        {
+            return ("blocked", "It waits for \(blocked), which is blocked, because \(reason)\(orphan)")
+        }
+        let state =
+            first.state == "absent"
+            ? "not in the ledger: it may be in a queue (see: gaia job explain \(example)). "
+                + "If it does not arrive within a week, this job is cancelled"
+            : first.state
+        let count = Format.count(open.map(\.count).reduce(0, +))
+        return (
+            "waiting-for-jobs", "It waits for \(count) of \(Format.jobs(total)). \(example) is \(state).\(orphan)"
+        )
+    }
+
+    /// Why these upstream jobs block a job, and what an operator can do. Nil if they do not block it.
+    private func blockage(_ group: RelatedJobs) -> String? {
+        guard !group.always, let example = group.examples.first else { return nil }
+        let jobs = "\(example)\(group.count > 1 ? " (and \(Format.count(group.count - 1)) more)" : "")"
+        let drop = "To cancel the jobs that need it: gaia dead drop \(example)."
+        return switch group.state {
+        case "discarded": "\(jobs) failed. To go on: gaia dead replay \(example). \(drop)"
+        case "dead-lettered":
+            "\(jobs) was dead-lettered. To see why: gaia dead show \(example). "
+                + "To go on, replay it or send a corrected job with the same key. \(drop)"
+        case "indeterminate":
+            "\(jobs) is indeterminate. Find out whether that took effect, then: gaia job resolve \(example)."
+        default: nil
+        }
+    }
+
+    private func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
+        for part in parts.all {
+            if let verdict = try await part.explain(identity, job, store) { return verdict }
+        }
+        return nil
+    }
+
+    private func lastError(_ record: JobRecord) -> String {
+        guard let error = errors(record).last else { return "the reason is not known" }
+        let (code, message) = (error["code"] ?? "", error["message"] ?? "")
+        return code == "cancelled" ? message : "\(code), \(message)"
+    }
+
+    private func lastKind(_ record: JobRecord) -> String? { errors(record).last?["kind"] }
+
+    private func errors(_ record: JobRecord) -> [[String: String]] {
+        // If the ledger's JSON is damaged, leave the errors out; `gaia job show` prints the raw text.
+        guard let list = try? RawJSON(record.errors).elements else { return [] }
+        return list.compactMap { error in
+            error.members.map {
+                Dictionary(
+                    $0.map { ($0.name, hidesMessages && $0.name == "message" ? "(hidden)" : $0.value.plain) },
+                    uniquingKeysWith: { first, _ in first })
+            }
+        }
+    }
+
+    private func timeline(_ record: JobRecord, _ job: JobDiagnostics) -> [JobExplanation.Event] {
+        var events = [
+            JobExplanation.Event(
+                at: record.createdAt, what: "created\(record.producer.map { " by \($0)" } ?? "")")
+        ]
+        for error in errors(record) {
+            let kind = error["kind"] ?? ""
+            let worker = error["worker"].map { $0.isEmpty ? "" : " on \($0)" } ?? ""
+            let subject =
+                ["replayed", "resolved", "cancelled"].contains(kind)
+                ? kind : "attempt \(error["attempt"] ?? "")\(worker): \(kind)"
+            let code = error["code"].map { $0 == kind ? "" : " \($0)" } ?? ""
+            events.append(
+                JobExplanation.Event(
+                    at: error["at"] ?? "",
+                    what: "\(subject)\(code): \(error["message"] ?? "")"))
+        }
+        if let at = job.claimedAt { events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))")) }
+        if let (reason, at) = job.cancelRequest, !job.state.isFinal {
+            events.append(JobExplanation.Event(at: at, what: "cancelled: \(reason)"))
+        }
+        if let at = job.finishedAt {
+            events.append(JobExplanation.Event(at: at, what: job.state.rawValue))
+        } else if let at = job.notBefore, job.scheduledReason != "held" {
+            events.append(JobExplanation.Event(at: at, what: "can run"))
+        }
+        if let at = job.deadlineAt, job.isLate || !job.state.isFinal {
+            events.append(JobExplanation.Event(at: at, what: job.isLate ? "deadline passed" : "deadline"))
+        }
+        return events.sorted { $0.at < $1.at }
+    }
+
+    package static func queueName(_ subsystem: String, _ isUrgent: Bool) -> String {
+        isUrgent ? FleetBroker.urgentQueue(subsystem) : FleetBroker.jobsQueue(subsystem)
+    }
+
+    /// The state of a queue. A queue cannot be searched, so this does not say that a job is in it.
+    package func queue(_ subsystem: String, isUrgent: Bool) async throws -> Verdict {
+        let name = Self.queueName(subsystem, isUrgent)
+        let takers = try await parts.takers(store)[subsystem]
+        guard let status = try await queueStatus(name) else {
+            return ("broker-silent", "The broker has not answered about \(name).")
+        }
+        guard let messages = status.ready, let consumers = status.consumers else {
+            if takers != nil {
+                return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply.")
+            }
+            return ("no-queue", "There is no queue \(name): start a worker for \(subsystem).")
+        }
+        let pauses = try await store.pauses()
+        if let pause = pauses.first(where: { $0.scope == Pauses.fleet || $0.scope == subsystem }) {
+            return (
+                "paused",
+                "\(Pauses.text(pause.scope)) has been paused since \(pause.since); \(name) has \(messages) messages."
+            )
+        }
+        let content = messages == 0 ? "is empty" : "has \(messages) message\(messages == 1 ? "" : "s")"
+        guard consumers > 0 else {
+            let remedy =
+                takers.map { "nothing offers its jobs to \($0): start gaia web" }
+                ?? "no worker consumes from it: start gaia worker"
+            return ("no-consumer", "\(name) \(content), and \(remedy).")
+        }
+        let held =
+            takers.map { "gaia web takes jobs from there for \($0)" }
+            ?? "Workers also hold messages until a slot is free"
+        return ("queued", "\(name) \(content). \(held).")
+    }
+}
+
+extension RawJSON {
+    /// A string without its quotes, any other value as JSON.
+    package var plain: String { string ?? text }
+}

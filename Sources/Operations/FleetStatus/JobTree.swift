@@ -1,0 +1,90 @@
+import FleetModel
+import FleetStore
+
+/// The jobs that a job waits for and the jobs that wait for it, as the lines of two trees. Its size is bounded: many jobs with
+/// the same type and state share a line, and only some branches are followed.
+package struct JobTree: Encodable, Sendable {
+    /// One job, or a number of jobs.
+    package struct Line: Encodable, Sendable {
+        /// 0 for the direct neighbours of the tree's job.
+        package let depth: Int
+        /// `SUBSYSTEM/KEY`; nil for a group.
+        package var job: String?
+        package var count = 1
+        package var type, state: String?
+        var always = false
+        /// What the tree leaves out here.
+        var note: String?
+
+        /// What follows the name and the state.
+        package var details: String { [type, always ? "always" : nil, note].compactMap { $0 }.joined(separator: ", ") }
+    }
+
+    let job: String
+    package let upstream, downstream: [Line]
+
+    package init(_ job: JobIdentity, _ store: FleetStore) async throws {
+        self.job = job.description
+        var (up, down) = (Walk(store: store, isUpstream: true), Walk(store: store, isUpstream: false))
+        try await up.follow(job, depth: 0)
+        try await down.follow(job, depth: 0)
+        (upstream, downstream) = (up.lines, down.lines)
+    }
+
+    /// The trees that are not empty, with their titles.
+    package var parts: [(title: String, lines: [Line])] {
+        [(title: "Runs after", lines: upstream), (title: "Runs before", lines: downstream)].filter { !$0.lines.isEmpty }
+    }
+
+    package var text: PrintableText {
+        var text: [PrintableText] = ["\(job)"]
+        if parts.isEmpty { text.append("  It is not part of a workflow.") }
+        for (title, lines) in parts {
+            text.append("  \(title)")
+            for line in lines {
+                let words = [line.job ?? Format.jobs(line.count), line.state ?? "", line.details].filter { !$0.isEmpty }
+                text.append("    \(String(repeating: "│ ", count: line.depth))├ \(words.joined(separator: "  "))")
+            }
+        }
+        return text.joined(separator: "\n")
+    }
+
+    private struct Walk {
+        let store: FleetStore
+        let isUpstream: Bool
+        var lines: [Line] = []
+        var followed: Set<JobIdentity> = []
+
+        /// Each followed job costs a query.
+        static let (followedMax, linesMax, depthMax) = (40, 100, 12)
+
+        mutating func follow(_ job: JobIdentity, depth: Int) async throws {
+            followed.insert(job)
+            let (groups, total) = try await store.related(to: job, upstream: isUpstream)
+            var left = total
+            for group in groups where lines.count < Self.linesMax {
+                left -= group.count
+                var line = Line(depth: depth, type: group.type, state: group.state, always: group.always)
+                var examples = group.examples
+                if group.count > examples.count {
+                    examples = Array(examples.prefix(2))
+                    (line.count, line.note) = (group.count, "for example:")
+                    lines.append(line)
+                    line = Line(depth: depth + 1, state: group.state)
+                }
+                for example in examples {
+                    line.job = example.description
+                    lines.append(line)
+                    if followed.contains(example) {
+                        lines[lines.count - 1].note = "see above"
+                    } else if followed.count >= Self.followedMax || line.depth >= Self.depthMax {
+                        lines[lines.count - 1].note = "not followed further"
+                    } else {
+                        try await follow(example, depth: line.depth + 1)
+                    }
+                }
+            }
+            if left > 0 { lines.append(Line(depth: depth, count: left, note: "not shown")) }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+import CurlClient
+import Foundation
+
+/// A read-only client for RabbitMQ's management plugin.
+package struct ManagementClient: Sendable {
+    private let address: ManagementAddress
+    private let http: CurlMulti
+
+    /// The largest accepted answer. A broker with 10,000 queues sends a few megabytes.
+    private static let answerBytesMax = 64 << 20
+
+    /// Runs `body` with a client, then closes it.
+    package static func with<Value>(
+        _ address: ManagementAddress, _ body: (ManagementClient) async throws -> Value
+    ) async throws -> Value {
+        let http = CurlMulti(CurlConfiguration(maxConnections: 2, userAgent: "gaia-doctor"))
+        let result: Result<Value, any Error>
+        do { result = .success(try await body(ManagementClient(address: address, http: http))) } catch {
+            result = .failure(error)
+        }
+        await http.close()
+        return try result.get()
+    }
+
+    /// An answer with its `Date` header, and when the request started and ended.
+    package struct Answer<Content: Sendable>: Sendable {
+        package var content: Content
+        /// Precise to the second.
+        package var date: Date?
+        package var asked: Date
+        package var answered: Date
+    }
+
+    /// - Parameter path: the escaped path under `/api/`.
+    /// - Throws: ``ManagementError``.
+    package func get<Content: Decodable & Sendable>(_ path: String, as: Content.Type = Content.self) async throws
+        -> Answer<
+            Content
+        >
+    {
+        let asked = Date()
+        let response = try await send(path, user: address.user, password: address.password)
+        let answered = Date()
+        switch response.status {
+        case 200: break
+        case 401, 403: throw ManagementError.denied(user: address.user)
+        default: throw ManagementError.refused(path: path, status: response.status)
+        }
+        do {
+            let content = try JSONDecoder().decode(Content.self, from: Data(response.body))
+            return Answer(
+                content: content, date: response.header("Date").flatMap(Self.date), asked: asked, answered: answered)
+        } catch {
+            throw ManagementError.unreadable(path: path, "\(error)")
+        }
+    }
+
+    /// Whether a user can log in.
+    package func accepts(user: String, password: String) async throws -> Bool {
+        try await send("whoami", user: user, password: password).status == 200
+    }
+
+    private func send(_ path: String, user: String, password: String) async throws -> CurlResponse {
+        let credentials = Data("\(user):\(password)".utf8).base64EncodedString()
+        do {
+            return try await http.perform(
+                CurlRequest(
+                    url: "\(address.url)/api/\(path)", headers: [("Authorization", "Basic \(credentials)")],
+                    maxResponseBytes: Self.answerBytesMax, tls: CurlTLSOptions(caFile: address.caFile)))
+        } catch {
+            throw ManagementError.unreachable("\(error)")
+        }
+    }
+
+    /// A name as one segment of a path.
+    package static func escaped(_ name: String) -> String {
+        // RFC 3986 leaves letters, digits and these four characters unescaped.
+        name.addingPercentEncoding(withAllowedCharacters: plain) ?? name
+    }
+
+    private static let plain = CharacterSet(
+        charactersIn: "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~")
+
+    /// Parses a date such as `Mon, 30 Nov 2026 12:00:00 GMT`.
+    private static func date(_ text: String) -> Date? {
+        CurlResponse.unixSeconds(httpDate: text).map { Date(timeIntervalSince1970: Double($0)) }
+    }
+}
+
+/// Why a request to the management plugin failed.
+package enum ManagementError: Error, CustomStringConvertible {
+    case unreachable(String)
+    case denied(user: String)
+    case refused(path: String, status: Int)
+    case unreadable(path: String, String)
+
+    package var description: String {
+        switch self {
+        case .unreachable(let reason): reason
+        case .denied(let user):
+            "the login of user \(user) was refused: check its password, and that it has the tag monitoring"
+        case .refused(let path, let status): "/api/\(path) answered with status \(status)"
+        case .unreadable(let path, let reason): "the answer of /api/\(path) cannot be parsed: \(reason)"
+        }
+    }
+}

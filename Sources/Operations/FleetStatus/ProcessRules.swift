@@ -1,0 +1,183 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+
+/// Decides whether dispatchers and workers run and consume their queues. The alarms and `gaia doctor` both use these rules.
+package struct ProcessRules {
+    private let ledger: LedgerSnapshot?
+    private let queues: [BrokerSnapshot.Queue]
+
+    package init(_ ledger: LedgerSnapshot?, _ queues: [BrokerSnapshot.Queue]) {
+        (self.ledger, self.queues) = (ledger, queues)
+    }
+
+    package var alarms: [Alarm] {
+        Array([leadership, workers, consumers, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
+    }
+
+    // MARK: Dispatchers
+
+    private var leadership: [Alarm] {
+        guard let overview = ledger?.overview else { return [] }
+        var alarms: [Alarm] = []
+        if overview.leader == nil {
+            alarms.append(
+                Alarm(
+                    .bad, "There is no leader: retries and scheduled jobs are stuck.",
+                    "start a dispatcher: gaia dispatcher", fault: .leaderAbsent))
+        }
+        if overview.overdueSeconds >= AlarmThresholds.overdueSeconds {
+            // Without a leader, that is the fault. Paused jobs stay due until they are resumed.
+            let isFault = overview.leader != nil && ledger?.pauses.isEmpty == true
+            alarms.append(
+                Alarm(
+                    .bad,
+                    "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
+                    "check the dispatcher's log and gaia doctor", fault: isFault ? .scheduledOverdue : nil,
+                    place: "scheduled jobs"))
+        }
+        return alarms
+    }
+
+    // MARK: Workers
+
+    private var present: [WorkerRecord] { ledger?.present ?? [] }
+
+    /// The remaining time of a worker's lease, in seconds.
+    private func left(_ worker: WorkerRecord) -> Double { Double(worker.leaseMilliseconds) / 1_000 }
+
+    private var recentlyLost: [WorkerRecord] {
+        let names = Set(present.map(\.name))
+        return (ledger?.workers ?? []).filter {
+            $0.lostSeconds.map { $0 < AlarmThresholds.lostSeconds } ?? false && !names.contains($0.name)
+        }
+    }
+
+    private var workers: [Alarm] {
+        guard ledger != nil else { return [] }
+        let shown = present.count { !$0.isRelay }
+        if shown == 0 {
+            return [Alarm(.bad, "There are no workers: no jobs run.", "start one: gaia worker", fault: .workerAbsent)]
+        }
+        var alarms: [Alarm] = []
+        if let all = ledger?.overview.workers, all > shown,
+            present.count >= FleetStore.workersMax
+        {
+            alarms.append(
+                Alarm(
+                    .note,
+                    "Only \(Format.count(shown)) of \(Format.count(all)) workers are shown; totals leave out the rest.",
+                    "use the dashboards to see all"))
+        }
+        let lapsed = present.filter { !$0.isRemote && left($0) <= 0 }
+        if let longest = lapsed.map({ -left($0) }).max() {
+            let whose = "The lease\(lapsed.count == 1 ? "" : "s") of \(Format.list(lapsed.map(\.name)))"
+            alarms.append(
+                Alarm(
+                    .bad, "\(whose) expired \(Format.span(longest)) ago: other workers take over the jobs.",
+                    "check the process and its host, then restart it"))
+        }
+        let lost = recentlyLost.filter { !$0.isRemote }
+        if let latest = lost.compactMap(\.lostSeconds).min() {
+            alarms.append(
+                Alarm(
+                    .warning,
+                    "\(Format.list(lost.map(\.name))) died \(Format.span(latest)) ago; other workers take over the jobs.",
+                    "check its log and the kernel log, then restart it"))
+        }
+        let stalls = present.compactMap { worker in
+            worker.load.compactMap(\.stalledSeconds).max().map { (name: worker.name, seconds: $0) }
+        }
+        if let longest = stalls.map(\.seconds).max() {
+            alarms.append(
+                Alarm(
+                    .bad,
+                    "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
+                    "look for the reason in its log or its /health/claims, then restart it", fault: .claimsStalled,
+                    place: "worker \(Format.list(stalls.map(\.name)))"))
+        }
+        let late = present.filter { !$0.isRemote }.filter {
+            left($0) > 0 && left($0) < AlarmThresholds.leaseShare * Double($0.leaseWholeMilliseconds) / 1_000
+        }
+        if let longest = late.map({ $0.now - $0.reported }).max() {
+            alarms.append(
+                Alarm(
+                    .warning, "No lease renewal from \(Format.list(late.map(\.name))) for \(Format.span(longest)).",
+                    "check its log and its connection to the database"))
+        }
+        return alarms
+    }
+
+    /// Remote workers come and go, and others get their jobs. So this is never worse than a warning.
+    private var remoteWorkers: [Alarm] {
+        let silent = (present.filter { left($0) <= 0 } + recentlyLost).filter(\.isRemote)
+        if silent.isEmpty { return [] }
+        return [
+            Alarm(
+                .warning, "\(Format.list(silent.map(\.name))) stopped sending heartbeats; others get the jobs.",
+                "check the process and its connection to gaia web")
+        ]
+    }
+
+    // MARK: Queues
+
+    private var consumers: [Alarm] {
+        let pauses = Pauses(ledger?.pauses.map(\.scope) ?? [])
+        let live = present.filter { left($0) > 0 }
+        let served = Set(live.flatMap(\.subsystems))
+        let consumed = Set(live.filter { !$0.isRemote }.flatMap(\.subsystems))
+        var missing: [String] = []
+        var alarms: [Alarm] = []
+        for queue in queues {
+            let (subsystem, place) = (queue.subsystem, "queue \(queue.name)")
+            let isServed = subsystem.map(served.contains) ?? true
+            guard let ready = queue.ready, let consumers = queue.consumers else {
+                if isServed { missing.append(queue.name) }
+                continue
+            }
+            if consumers > 0 || subsystem.map(pauses.isPaused(subsystem:)) ?? false { continue }
+            if queue.name == FleetBroker.enqueueQueue {
+                if ready > 0 {
+                    alarms.append(
+                        Alarm(
+                            .bad,
+                            "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
+                            "start one: gaia dispatcher"))
+                }
+            } else if let subsystem, ledger?.backlog(of: subsystem) != nil {
+                if ready > 0 {
+                    alarms.append(
+                        Alarm(
+                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
+                            "start gaia web; if it runs, check its log", fault: .webAbsent, place: place))
+                }
+            } else if let subsystem {
+                if consumed.contains(subsystem) {
+                    alarms.append(
+                        Alarm(
+                            .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
+                            "check /health/broker of the workers, then restart them", fault: .consumerMissing,
+                            place: place))
+                } else if ready > 0 {
+                    let jobs = ready == 1 ? "1 job" : "\(Format.count(ready)) jobs"
+                    alarms.append(
+                        Alarm(
+                            .bad, "\(queue.name) has \(jobs), but no worker serves \(subsystem).",
+                            "start one: gaia worker, or your own service that handles these jobs",
+                            fault: .queueUnserved, place: place))
+                }
+            }
+        }
+        if !missing.isEmpty {
+            let what = missing.count == 1 ? "Missing queue" : "Missing queues"
+            alarms.append(Alarm(.bad, "\(what): \(Format.list(missing)).", "run gaia topology apply"))
+        }
+        if let lost = queues.first(where: { $0.name == FleetBroker.unroutableQueue })?.ready, lost > 0 {
+            alarms.append(
+                Alarm(
+                    .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
+                    "see gaia dead list; a dispatcher handles them if its user can read the queue"))
+        }
+        return alarms
+    }
+}

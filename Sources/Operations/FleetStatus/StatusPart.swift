@@ -1,0 +1,81 @@
+import AMQPClient
+import FleetModel
+import FleetStore
+
+/// What a feature adds to `gaia status`, `gaia top`, `gaia doctor`, `gaia job explain` and the pages that show the same.
+package protocol StatusPart: Sendable {
+    /// Is called every second while somebody watches, so it must be cheap. The database role can be a monitor's.
+    ///
+    /// - Parameters:
+    ///   - ledger: the engine's part of the snapshot.
+    ///   - isDetailed: whether a page needs ``StatusReport/details``.
+    func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed: Bool) async throws -> StatusReport
+
+    /// Why a queued job waits, or a running job does not go on. Nil leaves the answer to the engine.
+    func explain(_ job: JobIdentity, _ diagnostics: JobDiagnostics, _ store: FleetStore) async throws -> Verdict?
+
+    /// The subsystems whose queues `gaia web` consumes for this feature, each with the name of those who run its jobs, in the plural.
+    func takers(_ store: FleetStore) async throws -> [String: String]
+
+    /// The subsystems that are among ``takers(_:)`` in every fleet.
+    var webSubsystems: [String] { get }
+}
+
+extension StatusPart {
+    package func explain(_: JobIdentity, _: JobDiagnostics, _: FleetStore) async throws -> Verdict? { nil }
+    package func takers(_: FleetStore) async throws -> [String: String] { [:] }
+    package var webSubsystems: [String] { [] }
+}
+
+/// What the features that are on add to the status.
+package struct StatusParts: Sendable {
+    package let all: [any StatusPart]
+    /// If one of them is out of date, nothing else is read from the ledger.
+    package let schemas: [Schema]
+    /// What the features add to the broker.
+    package let topology: AMQPTopology
+
+    package init(_ all: [any StatusPart] = [], schemas: [Schema] = [.engine], topology: AMQPTopology = AMQPTopology()) {
+        (self.all, self.schemas, self.topology) = (all, schemas, topology)
+    }
+
+    package func takers(_ store: FleetStore) async throws -> [String: String] {
+        var takers: [String: String] = [:]
+        for part in all { takers.merge(try await part.takers(store)) { first, _ in first } }
+        return takers
+    }
+}
+
+/// Why a job is in its state: one word for scripts, and a sentence for people.
+package typealias Verdict = (cause: String, sentence: String)
+
+/// The state of a feature at one moment.
+package struct StatusReport: Sendable {
+    package var alarms: [Alarm] = []
+    /// By subsystem.
+    package var backlogs: [String: Backlog] = [:]
+    /// What live workers do, by their id: `ready`, `busy`, `draining`, or `waiting` if one needs a person.
+    package var workerStates: [Int64: String] = [:]
+    /// Paragraphs for `gaia status`, and members for its JSON.
+    package var text: [PrintableText] = []
+    package var json: [String: any Encodable & Sendable] = [:]
+    /// A few words for the line about the fleet in `gaia doctor`.
+    package var summary: String?
+    /// Lines for the help of `gaia top`.
+    package var help: [String] = []
+    /// Data for the feature's own part of a page; see ``LedgerSnapshot/details(_:)``.
+    package var details: (any Sendable)?
+
+    package init() {}
+}
+
+/// The jobs of a subsystem that `gaia web` has taken from the queue. They wait in the ledger until a worker asks for them.
+package struct Backlog: Sendable {
+    /// Waiting jobs, up to ``FleetOverview/countMax``; running jobs; live workers.
+    package let waiting, running, workers: Int
+    package let oldestSeconds: Double
+
+    package init(waiting: Int, running: Int, workers: Int, oldestSeconds: Double) {
+        (self.waiting, self.running, self.workers, self.oldestSeconds) = (waiting, running, workers, oldestSeconds)
+    }
+}

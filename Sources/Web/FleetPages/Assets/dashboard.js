@@ -1,0 +1,268 @@
+// Adds refreshes, dialogs, keys and live events to pages that also work without it. The server renders everything else.
+
+const TIMEOUT_MS = 30000;
+const PING_SECONDS = 5;
+const EVENTS_MAX = 6;
+
+const $ = (selector, root = document) => root.querySelector(selector);
+const element = (name, properties) => Object.assign(document.createElement(name), properties);
+const main = $("main"), dialog = $("dialog"), connection = $("#connection");
+const parse = (html) => new DOMParser().parseFromString(html, "text/html");
+const mainOf = (html) => $("main", parse(html));
+// On a page with a script of its own: what its `start` returned, and the state of its live connection.
+let extension, liveState = "live";
+
+// Refreshing
+
+let loadedAt = Date.now(), fault, timer, request, isDue = false;
+
+// A row keeps its elements when others come and go, so typed text and the focus never move to another row.
+function identity(node) {
+  const name = node.cells?.[0].firstChild;
+  return `${node.nodeName} ${node.getAttribute?.("id") ?? node.ariaLabel ?? name?.href ?? name?.textContent}`;
+}
+
+// Makes `shown` look like `next`, and touches only what differs.
+function update(shown, next) {
+  if (shown.isEqualNode(next)) return;
+  if (shown.nodeType !== Node.ELEMENT_NODE) return void (shown.data = next.data);
+  if (shown.hasAttribute("data-keep")) return;
+  for (const name of shown.getAttributeNames()) if (name !== "open" && !next.hasAttribute(name)) shown.removeAttribute(name);
+  for (const {name, value} of next.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+  const unused = Map.groupBy(shown.childNodes, identity);
+  const children = [...next.childNodes].map((child) => {
+    const match = unused.get(identity(child))?.shift();
+    if (match) update(match, child);
+    return match ?? child;
+  });
+  for (const child of [...unused.values()].flat()) child.remove();
+  let place = shown.firstChild;
+  children.forEach((child, index) => {
+    // When a node moves down a long list, that must not move all the others up: each would be styled and laid out again.
+    const isInOrder = child.parentNode === shown && child.nextSibling === children[index + 1];
+    if (child === place || isInOrder && place?.compareDocumentPosition(child) & Node.DOCUMENT_POSITION_FOLLOWING) place = child.nextSibling;
+    else shown.insertBefore(child, place);
+  });
+}
+
+// A page with its own script shows urgent things, which cannot wait for a selection to end.
+const isSelecting = () => !extension && !getSelection().isCollapsed && main.contains(getSelection().anchorNode);
+
+async function load() {
+  // A page that does not refresh still shows whether the server is there.
+  const isLive = main.dataset.refresh > 0;
+  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
+  const response = await fetch(isLive ? location.href : "/healthz", {signal});
+  if (response.redirected) return location.assign(response.url);
+  const next = mainOf(await response.text());
+  fault = response.ok ? undefined : response.status === 503 && next ? "No database" : `Error ${response.status}`;
+  // Such a page has gone, or an error page gives way to one.
+  if (next && (extension ? response.status === 404 : $("#extension", next.ownerDocument))) return location.reload();
+  if (fault || !isLive || isSelecting()) return;
+  const focused = document.activeElement;
+  showAges(next);
+  extension?.prepare(next);
+  update(main, next);
+  if (focused !== document.activeElement) focused.focus({preventScroll: true});
+  loadedAt = Date.now();
+}
+
+// A request that is under way can miss a change. So all calls during it cause one more.
+async function refresh() {
+  isDue = true;
+  if (request) return;
+  clearTimeout(timer);
+  while (isDue) {
+    [isDue, request] = [false, new AbortController()];
+    await load().catch((error) => {
+      if (request.signal.aborted) return;
+      fault = "Offline";
+      console.warn(error);
+    });
+  }
+  request = undefined;
+  scheduleRefresh();
+}
+
+const refreshIfVisible = () => document.hidden || refresh();
+
+function scheduleRefresh() {
+  showConnection();
+  clearTimeout(timer);
+  timer = setTimeout(refreshIfVisible, 1000 * (Number(main.dataset.refresh) || PING_SECONDS));
+}
+
+function span(seconds) {
+  const [size, unit] = seconds < 100 ? [1, "s"] : seconds < 6000 ? [60, "min"] : seconds < 172800 ? [3600, "h"] : [86400, "d"];
+  return `${Math.floor(seconds / size)} ${unit}`;
+}
+
+function showAges(root) {
+  for (const time of root.querySelectorAll("time:not([data-clock])")) {
+    const seconds = (Date.now() - new Date(time.dateTime)) / 1000;
+    if (Number.isNaN(seconds)) continue;
+    time.title = time.dateTime;
+    time.textContent = seconds < -1 ? `in ${span(-seconds)}` : `${span(Math.abs(seconds))} ago`;
+  }
+}
+
+function showConnection() {
+  const interval = Number(main.dataset.refresh), age = Number(main.dataset.age) + (Date.now() - loadedAt) / 1000;
+  const [tone, word] = fault ? ["bad", fault]
+    : !interval ? ["note", "Connected"]
+    : isSelecting() ? ["note", "Paused"]
+    : age > interval + 4 ? ["warning", "Stale"]
+    : liveState === "connecting" ? ["note", "Connecting"]
+    : liveState !== "live" ? ["warning", "Delayed"] : ["good", "Live"];
+  connection.className = `badge ${tone}`;
+  connection.textContent = `${word} · ${span(age)} old`;
+}
+
+// Forms: a question or an error appears in a dialog, so the form keeps what was typed.
+
+function problem(text) {
+  const prompt = element("form", {className: "prompt", method: "dialog"});
+  prompt.append(element("p", {role: "alert", textContent: text}), element("button", {textContent: "Close"}));
+  return prompt;
+}
+
+async function send(form, button) {
+  const response = await fetch(form.action, {method: "POST", body: new URLSearchParams(new FormData(form, button))});
+  if (extension && new URL(response.url).searchParams.has("answered") && response.ok) {
+    extension.answered(form, parse(await response.text()));
+    return void sending.delete(form);
+  }
+  if (response.redirected) return location.replace(response.url);
+  if (response.headers.get("Content-Type")?.includes("json")) return problem((await response.json()).detail);
+  return mainOf(await response.text())?.firstElementChild ?? problem(`The server answered ${response.status}. Try again.`);
+}
+
+const sending = new WeakSet();
+
+addEventListener("submit", async (event) => {
+  if (event.target.method !== "post") return;
+  event.preventDefault();
+  const form = event.target;
+  if (sending.has(form)) return;
+  sending.add(form);
+  const prompt = await send(form, event.submitter)
+    .catch(() => problem("The server did not answer. Check whether the action happened before you repeat it."));
+  if (!prompt) return;
+  sending.delete(form);
+  dialog.close();
+  dialog.replaceChildren(prompt);
+  dialog.showModal();
+});
+
+dialog.addEventListener("click", (event) => {
+  if (!event.target.matches("[data-close]")) return;
+  event.preventDefault();
+  dialog.close();
+});
+
+// Keys
+
+function moveFocus(step) {
+  const rows = [...main.querySelectorAll("tbody tr:has(a, button)")];
+  rows[rows.indexOf(document.activeElement.closest("tr")) + step]?.querySelector("a, button").focus();
+}
+
+function press(event) {
+  if (event.ctrlKey || event.metaKey || event.altKey || dialog.open) return;
+  if (event.target.matches("input, textarea, select")) return event.key === "Escape" && event.target.blur();
+  const keys = {"/": () => $("#find")?.focus(), j: () => moveFocus(1), k: () => moveFocus(-1), r: () => location.reload()};
+  document.querySelectorAll("nav a").forEach((link, index) => keys[index + 1] = () => link.click());
+  if (!keys[event.key]) return;
+  event.preventDefault();
+  keys[event.key]();
+}
+
+// Job events
+
+function eventItem(kind, tone, {job, key, error, message}) {
+  const id = `${String(job).split(".")[0]}/${key}`, item = element("li");
+  item.append(
+    element("span", {className: `badge ${tone}`, textContent: kind}),
+    element("a", {href: kind === "rejected" ? "/messages" : `/job?${new URLSearchParams({id})}`, textContent: key}),
+    element("small", {textContent: error?.message ?? message ?? job}),
+    element("time", {dateTime: new Date().toISOString()}));
+  return item;
+}
+
+async function connectLive(tokenAddress, onState) {
+  const {connect} = await import("/gaia-live.js");
+  return connect({
+    async token() {
+      const response = await fetch(tokenAddress, {redirect: "error", signal: AbortSignal.timeout(TIMEOUT_MS)});
+      if (!response.ok) throw new Error(`the request for a token got ${response.status}`);
+      return response.text();
+    },
+    onState,
+  });
+}
+
+async function followEvents(list) {
+  const live = await connectLive("/live-token", (state) => $("#events-state").textContent = state);
+  // Thousands can arrive each second. Only the last ones are drawn, and not while somebody is about to click.
+  let pending = [];
+  const tones = {retrying: "warning", indeterminate: "warning", discarded: "bad", rejected: "bad", cancelled: "note"};
+  for (const [kind, tone] of Object.entries(tones)) {
+    live.subscribe(`job.${kind}`, ({data}) => pending = [[kind, tone, data.data ?? data], ...pending].slice(0, EVENTS_MAX));
+  }
+  setInterval(() => {
+    if (!pending.length || list.matches(":has(a:hover), :focus-within") || isSelecting()) return;
+    list.prepend(...pending.splice(0).map((event) => eventItem(...event)));
+    while (list.children.length > EVENTS_MAX) list.lastChild.remove();
+    showAges(list);
+  }, 250);
+}
+
+// Start
+
+const here = new URL(location), fragment = here.hash;
+here.searchParams.delete("done");
+here.searchParams.delete("answered");
+here.hash = "";
+history.replaceState(null, "", here);
+
+// A fragment never reaches a server or its log.
+if (fragment.startsWith("#token=") && $("#sign-in")) {
+  $("[name=token]").value = decodeURIComponent(fragment.slice("#token=".length));
+  $("#sign-in").requestSubmit();
+} else if (fragment.startsWith("#token=")) {
+  // After a redirect, this is the start page of the previous user.
+  const next = performance.getEntriesByType("navigation")[0]?.redirectCount ? "/" : here.pathname + here.search;
+  location.replace(`/sign-in?${new URLSearchParams({next})}${fragment}`);
+}
+// A link to the page that is already open does not load it again.
+addEventListener("hashchange", () => location.hash.startsWith("#token=") && location.reload());
+// "Search further" goes on until it finds something.
+if (fragment === "#further" && !$("tbody") && $("[rel=next]")) location.replace($("[rel=next]").href);
+
+if ($("#extension")) {
+  liveState = $("#feed") ? "connecting" : "live";
+  const onState = (state) => {
+    liveState = state;
+    showConnection();
+    if (state !== "live") return;
+    // A request from before the outage may never get an answer.
+    request?.abort();
+    refresh();
+  };
+  // If this fails, the next refresh reloads the page.
+  await import($("#extension").href.replace(".css?", ".js?"))
+    .then(({start}) => extension = start({$, element, refresh, connectLive, onState}), console.warn);
+}
+
+if (connection) {
+  showAges(main);
+  scheduleRefresh();
+  setInterval(() => {
+    showConnection();
+    if (!isSelecting()) showAges(main);
+  }, 1000);
+  addEventListener("keydown", press);
+  document.addEventListener("visibilitychange", refreshIfVisible);
+  $("nav").scrollLeft = ($("[aria-current]")?.offsetLeft ?? 0) - innerWidth / 3;
+  if ($("#events")) followEvents($("#events"));
+}

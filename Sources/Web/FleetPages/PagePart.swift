@@ -1,0 +1,108 @@
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+
+/// What a feature adds to the pages of `gaia web`.
+package struct PagePart: Sendable {
+    package var routes: [PageRoute]
+    /// What operators can do, by verb. The verb appears in the record of actions.
+    package var actions: [String: @Sendable (PageContext) async throws -> Action] = [:]
+    /// Files that pages load, by path. They need no sign-in.
+    package var assets: [String: Asset] = [:]
+    /// Types and subsystems whose payloads, results and error messages only operators can see.
+    package var privateTypes: [String] = []
+    /// An alarm whose remedy contains the command gets a link to a page that can do the same.
+    package var remedyLinks: [(command: String, link: HTML)] = []
+    /// Describes the feature's own workers in tables of workers; returns nil for others.
+    package var workerCells: (@Sendable (PageContext, WorkerRecord, LedgerSnapshot, _ isBrief: Bool) -> WorkerCells?)?
+    /// Creates a token with which the script of a page can follow the events of a topic, until a time in seconds since 1970.
+    package var eventToken: (@Sendable (_ user: String, _ topic: String, _ end: Double) -> String)?
+    /// Runs as long as the pages are served.
+    package var background: (@Sendable () async -> Void)?
+
+    package init(routes: [PageRoute] = []) { self.routes = routes }
+}
+
+/// A path for signed-in users.
+package struct PageRoute: Sendable {
+    package typealias Handler = @Sendable (PageContext) async throws -> PageResponse
+
+    let path: String
+    let menu: String?
+    let roles: Set<DashboardUser.Role>
+    let get: Handler
+    /// Nil for most routes: changes to the fleet are an ``Action``.
+    let post: Handler?
+    /// Is shown beside the menu on all pages, to those who can open this one.
+    package var header: HTML = ""
+    /// For a page that works without the database: whether that is away now. Then the last lookup of the user's token counts.
+    package var isDatabaseAway: @Sendable () -> Bool = { false }
+
+    /// A page in the common frame.
+    ///
+    /// - Parameter menu: the title of its entry in the menu, if it has one.
+    package init(
+        _ path: String, menu: String? = nil, roles: Set<DashboardUser.Role> = [.viewer, .operator],
+        page: @escaping @Sendable (PageContext) async throws -> WebPage
+    ) {
+        (self.path, self.menu, self.roles, post) = (path, menu, roles, nil)
+        get = { try await $0.show(page($0)) }
+    }
+
+    /// Any other response.
+    package init(
+        _ path: String, roles: Set<DashboardUser.Role> = [.viewer, .operator],
+        get: @escaping Handler = { _ in .redirect(to: "/") }, post: Handler? = nil
+    ) {
+        (self.path, self.menu, self.roles, self.get, self.post) = (path, nil, roles, get, post)
+    }
+}
+
+/// A role besides viewer and operator. It opens only the routes that name it.
+package struct PageRole: Sendable {
+    package let role: DashboardUser.Role
+    let startPage: @Sendable (PageContext) async throws -> String
+
+    /// - Parameter startPage: returns the address to which `/` leads.
+    package init(_ role: DashboardUser.Role, startPage: @escaping @Sendable (PageContext) async throws -> String) {
+        (self.role, self.startPage) = (role, startPage)
+    }
+}
+
+package struct Asset: Sendable {
+    let text, type: String
+
+    package init(_ text: String, type: String) { (self.text, self.type) = (text, type) }
+}
+
+/// A worker's row in a table, as far as a feature knows better than the engine.
+package struct WorkerCells {
+    /// Is shown instead of its version.
+    package let kind: String?
+    package let busy: Int
+    package let work, buttons: HTML
+
+    package init(kind: String?, busy: Int, work: HTML, buttons: HTML) {
+        (self.kind, self.busy, self.work, self.buttons) = (kind, busy, work, buttons)
+    }
+}
+
+/// What a feature can use to create its ``PagePart``.
+package struct PageSetup: Sendable {
+    package let http: HTTPConfiguration
+    package let management: ManagementAddress?
+    package let status: StatusParts
+    /// The subsystems whose queues must exist.
+    package let subsystems: [String]
+    /// The job types whose payloads this program can check.
+    package let definitions: @Sendable () async throws -> [JobDefinition]
+
+    package init(
+        http: HTTPConfiguration, management: ManagementAddress?, status: StatusParts, subsystems: [String],
+        definitions: @escaping @Sendable () async throws -> [JobDefinition]
+    ) {
+        (self.http, self.management, self.status) = (http, management, status)
+        (self.subsystems, self.definitions) = (subsystems, definitions)
+    }
+}

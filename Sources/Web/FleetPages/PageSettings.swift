@@ -1,0 +1,41 @@
+import FleetModel
+
+/// The settings `dashboard.…`.
+package struct PageSettings: SettingGroup {
+    package var hiddenTypes: [String] = []
+    package var traceURL: String?
+    var session: Duration = .seconds(12 * 3_600)
+    package var timeout: Duration = .seconds(5)
+
+    package init() {}
+
+    package static let sections = ["dashboard": "The pages that gaia web serves (docs/dashboard.md)."]
+
+    package static let settings: [Setting<PageSettings>] = [
+        .value(
+            "dashboard.hidden_types", \.hiddenTypes, .list, example: "[api.request.v1, mail]",
+            "Types and subsystems whose payloads, results and error messages no page shows; all for every type."
+        ) { text in
+            let names = SettingDescription.parts(of: text)
+            for name in names where !JobType.isSubsystem(name) { _ = try JobType(validating: name) }
+            return names
+        },
+        .value(
+            "dashboard.trace_url", \.traceURL, example: "http://localhost:16686/trace/TRACE",
+            "The address of a trace in your tracing tool. TRACE stands for its id."
+        ) { text -> String? in
+            guard text.hasPrefix("http://") || text.hasPrefix("https://"), text.contains("TRACE") else {
+                throw InvalidSetting("it must be an HTTP address that contains the word TRACE")
+            }
+            return text
+        },
+        .duration("dashboard.session_hours", \.session, 1...720, "How long a browser stays signed in."),
+        .duration(
+            "dashboard.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
+    ]
+
+    /// - Parameter name: a type, or a subsystem if the type is not known.
+    package func hides(_ name: String) -> Bool {
+        hiddenTypes.contains { $0 == "all" || $0 == name || name.hasPrefix($0 + ".") || $0.hasPrefix(name + ".") }
+    }
+}

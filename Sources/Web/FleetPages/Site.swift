@@ -1,0 +1,163 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import Logging
+import PostgresClient
+import ServiceLifecycle
+
+/// # FleetPages
+///
+/// Serves the pages that features add to `gaia web`. It connects to the database only while somebody looks at them.
+///
+/// ```
+///  request ──▶ Site: SignIn, role ─┬─ GET ──▶ PageRoute ──▶ WebPage (HTML) ──▶ the frame with the menu
+///                                  └─ POST ─▶ Action: ask, record, perform
+/// ```
+///
+/// A feature describes its pages with a ``PagePart``, and writes them in a ``PageBuilder``.
+package final class Site: Pages, Service {
+    /// How long connections outlast the last request.
+    package static let idleTime: Duration = .seconds(120)
+    private static let connections = 2
+    private static let formBytesMax = 256 << 10
+    private static let signInBytesMax = 8 << 10
+
+    package let settings: PageSettings
+    package let pool: OnDemand<PostgresPool>
+    package let parts: [PagePart]
+    /// In the order of the menu.
+    let routes: [PageRoute]
+    /// A hash of all assets. It is part of their addresses, so browsers can keep them.
+    let version: String
+    private let assets: [String: Asset]
+    private let roles: [PageRole]
+    private let signIn: SignIn
+    private let logger: Logger
+
+    package init(
+        _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart], roles: [PageRole], logger: Logger
+    ) throws {
+        (self.settings, self.parts, self.roles, self.logger) = (settings, parts, roles, logger)
+        // The feature that has the start page comes first in the menu.
+        func hasStart(_ part: PagePart) -> Bool { part.routes.contains { $0.path == "/" } }
+        routes =
+            (parts.filter(hasStart) + parts.filter { !hasStart($0) }).flatMap(\.routes) + [
+                PageRoute("/action", post: { try await $0.act() })
+            ]
+        let own = [
+            "/dashboard.css": Asset(EmbeddedText.dashboard_css, type: "text/css"),
+            "/dashboard.js": Asset(EmbeddedText.dashboard_js, type: "text/javascript"),
+            "/icon.svg": Asset(EmbeddedText.icon_svg, type: "image/svg+xml"),
+        ]
+        assets = parts.reduce(own) { $0.merging($1.assets) { first, _ in first } }
+        version = String(
+            assets.values.map(\.text).sorted().joined().utf8.reduce(UInt64(0)) { $0 &* 131 &+ UInt64($1) }, radix: 36)
+
+        var database = FleetStore.keyed(http.database)
+        database.applicationName = "\(http.name) dashboard"
+        // The statements have optional filters, so the right index depends on the values.
+        database.sessionSettings["plan_cache_mode"] = "force_custom_plan"
+        database.poolSize = Self.connections
+        database.acquireTimeout = settings.timeout
+        database.statementTimeout = settings.timeout
+        pool = OnDemand(idleTime: Self.idleTime + settings.timeout) { [database] in
+            PostgresPool(configuration: database, logger: logger)
+        }
+        signIn = SignIn(
+            http.token, session: settings.session, roles: [.viewer, .operator] + roles.map(\.role), pool: pool)
+    }
+
+    package func run() async throws {
+        await withDiscardingTaskGroup { group in
+            for work in parts.compactMap(\.background) { group.addTask { await work() } }
+            group.addTask {
+                await self.pool.run { pool in
+                    do { try await pool.run() } catch {
+                        self.logger.error("the dashboard cannot use the database: \(error)")
+                    }
+                }
+            }
+            // Cancellation ends the wait too.
+            try? await gracefulShutdown()
+            group.cancelAll()
+        }
+    }
+
+    package func serves(_ path: String) -> Bool {
+        needsUser(path) || path == "/sign-in" || path == "/sign-out" || assets[path] != nil
+    }
+
+    private func needsUser(_ path: String) -> Bool { path == "/" || routes.contains { $0.path == path } }
+
+    package func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
+        -> PageResponse
+    {
+        var user: DashboardUser?
+        do {
+            guard needsUser(request.path) else { return try await answerAnybody(request, readForm) }
+            let route = routes.first { $0.path == request.path }
+            user = try await signIn.user(of: request, fromMemory: route?.isDatabaseAway() == true)
+            guard let user else {
+                return .redirect(
+                    to: address("/sign-in", ["next": request.isPost ? "" : address(request.path, request.query)]))
+            }
+            let fields = request.isPost ? try await readForm(Self.formBytesMax) : request.query
+            let context = PageContext(site: self, user: user, path: request.path, fields: fields)
+            guard let route, route.roles.contains(user.role) else {
+                if request.path == "/" { return .redirect(to: try await startPage(context)) }
+                throw PageError(
+                    "This page is not for a \(user.role.rawValue). Sign in with another token.", status: 403)
+            }
+            guard request.isPost else { return try await route.get(context) }
+            guard let post = route.post else { return try await context.act() }
+            return try await post(context)
+        } catch let error as PageError {
+            return error.page.response(self, for: user, status: error.status)
+        } catch let error as PostgresError where DatabaseFault.isData(error) {
+            return PageError("The database refused a value: \(error.message)").page.response(
+                self, for: user, status: 422)
+        } catch let error as PostgresError {
+            let advice = request.isPost ? "Check whether the action happened before you repeat it." : "Try again soon."
+            var page = PageError(
+                "The database did not answer. \(advice) \(user == nil ? "" : error.description)", status: 503
+            ).page
+            page.refresh = request.isPost ? 0 : 5
+            return page.response(self, for: user, status: 503)
+        }
+    }
+
+    /// Where `/` leads if the user cannot open it, or no feature has it.
+    private func startPage(_ context: PageContext) async throws -> String {
+        if let role = roles.first(where: { $0.role == context.user.role }) { return try await role.startPage(context) }
+        guard let first = routes.first(where: { $0.menu != nil && $0.roles.contains(context.user.role) }) else {
+            throw PageError("No feature that is on has a page for your role.", status: 404)
+        }
+        return first.path
+    }
+
+    private func answerAnybody(_ request: PageRequest, _ readForm: (Int) async throws -> [String: String]) async throws
+        -> PageResponse
+    {
+        if let file = assets[request.path] {
+            var response = PageResponse(file.text, type: file.type)
+            // During an upgrade, the page can come from a process of another release.
+            response.isImmutable = request.query["v"] == version
+            return response
+        }
+        guard request.isPost else {
+            return SignIn.page(next: ownPage(request.query["next"]), version).response(self, for: nil)
+        }
+        let form = try await readForm(Self.signInBytesMax)
+        if request.path == "/sign-out" { return .redirect(to: "/sign-in", cookie: signIn.removal) }
+        let cookie = try await signIn.cookie(for: form["token"] ?? "", isSecure: request.isSecure)
+        return .redirect(to: ownPage(form["next"]), cookie: cookie)
+    }
+
+    /// The address if it is one of our pages, or else the start page. So no link can redirect to another site.
+    package func ownPage(_ address: String?) -> String {
+        guard let address, address.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }),
+            needsUser(String(address.prefix { $0 != "?" }))
+        else { return "/" }
+        return address
+    }
+}

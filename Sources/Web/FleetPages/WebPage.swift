@@ -1,0 +1,77 @@
+import FleetStatus
+import FleetStore
+import FleetWeb
+
+/// The content of a page, without the frame around it.
+package struct WebPage {
+    let title, menu: String
+    var refresh: Int
+    let age: Double
+    let content: HTML
+    /// The name of the assets `/NAME.css` and `/NAME.js` that it needs. The script exports `start`; see `dashboard.js`.
+    package var script: String?
+    /// The result of the form that led here.
+    package var outcome: (text: String, tone: Tone)?
+
+    /// - Parameters:
+    ///   - menu: the path of its entry in the menu.
+    ///   - refresh: seconds between refreshes; 0 if it shows the moment at which it was loaded.
+    ///   - age: the age of its oldest data, in seconds.
+    package init(title: String, menu: String = "", refresh: Int = 0, age: Double = 0, content: HTML) {
+        (self.title, self.menu, self.refresh, self.age, self.content) = (title, menu, refresh, age, content)
+    }
+
+    func response(_ site: Site, for user: DashboardUser?, status: Int = 200) -> PageResponse {
+        let html: HTML = """
+            <!doctype html><html lang='en'><head><meta charset='utf-8'><meta name='viewport' content='width=device-width'>
+            <title>\(title) · GAIA Fleet</title><link rel='icon' href='/icon.svg?v=\(site.version)'>
+            <link rel='stylesheet' href='/dashboard.css?v=\(site.version)'>
+            \(with: script, { "<link id='extension' rel='stylesheet' href='/\($0).css?v=\(site.version)'>" })
+            <script type='module' src='/dashboard.js?v=\(site.version)'></script></head>
+            <body>\(with: user, { header(site, $0) })
+            \(with: outcome, { "<div id='outcome' role='status'>\(HTML.notice($0.tone, "\($0.text, max: 500)"))</div>" })
+            <main id='main' data-refresh='\(refresh)' data-age='\(Format.tenths(age))'>\(content)</main>
+            \(with: user, Self.footer)<dialog aria-label='Action'></dialog></body></html>
+            """
+        return PageResponse(html.text, status: status)
+    }
+
+    /// The keys 1, 2, 3 … open the entries of the menu.
+    private func header(_ site: Site, _ user: DashboardUser) -> HTML {
+        let routes = site.routes.filter { $0.roles.contains(user.role) }
+        let entries = routes.compactMap { route in route.menu.map { (route.path, $0) } }
+        return """
+            <a class='skip' href='#main'>Skip to the content</a>
+            <header><a class='brand' href='/'><img src='/icon.svg?v=\(site.version)' alt='' width='20' height='20'>GAIA Fleet</a>
+            <nav>\(for: entries, { "<a href='\($0.0)'\(if: $0.0 == menu, " aria-current='page'")>\($0.1)</a>" })</nav>
+            \(for: routes, \.header)
+            <span id='connection' class='badge note'><noscript>Reload to update</noscript></span></header>
+            """
+    }
+
+    private static func footer(_ user: DashboardUser) -> HTML {
+        """
+        <footer><p class='keys'\(if: ![.viewer, .operator].contains(user.role), " hidden")><kbd>/</kbd> find <kbd>1</kbd>–<kbd>9</kbd> pages <kbd>j</kbd> <kbd>k</kbd> rows <kbd>r</kbd> refresh</p>
+        <form method='post' action='/sign-out'><span>\(user.name, max: 100) · \(user.role.rawValue)</span><button>Sign out</button></form>
+        </footer>
+        """
+    }
+}
+
+/// A request cannot be served. The text says what to do.
+package struct PageError: Error {
+    let status: Int
+    let text: String
+
+    package init(_ text: String, status: Int = 422) { (self.text, self.status) = (text, status) }
+
+    var page: WebPage {
+        let title = status == 404 ? "Not found" : status == 503 ? "No answer" : "That did not work"
+        return WebPage(
+            title: title,
+            content: """
+                <div class='prompt'><h1>\(title)</h1><p role='alert'>\(text, max: 2_000)</p>
+                <div class='controls'><a class='button' href='/' data-close>Close</a></div></div>
+                """)
+    }
+}

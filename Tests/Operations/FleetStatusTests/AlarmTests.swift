@@ -1,0 +1,151 @@
+import FleetStore
+import Testing
+
+@testable import FleetStatus
+
+@Suite("Alarms in gaia top")
+struct AlarmTests {
+    private func alarms(_ snapshot: FleetSnapshot, _ history: History = History(), now: Double = 0) -> [Alarm] {
+        frame(snapshot, history, now: now).alarms
+    }
+
+    private func expect(
+        _ alarms: [Alarm], _ level: Alarm.Level, _ text: String, _ remedy: String,
+        _ location: SourceLocation = #_sourceLocation
+    ) {
+        #expect(
+            alarms.contains { $0.level == level && $0.text == text && $0.remedy.contains(remedy) }, "\(alarms)",
+            sourceLocation: location)
+    }
+
+    @Test("A healthy fleet has no alarms")
+    func well() {
+        #expect(alarms(snapshot(ledger([worker()]))) == [])
+    }
+
+    @Test("500 remote workers follow the Swift workers, and their silence is one warning")
+    func sessions() {
+        func fleet(leaseSeconds: Double) -> FleetSnapshot {
+            let sessions = (1...500).map {
+                worker("s\($0)", id: Int64($0) + 1, leaseSeconds: leaseSeconds, load: [], mode: .pull)
+            }
+            return snapshot(ledger(sessions + [worker()]))
+        }
+        #expect(alarms(fleet(leaseSeconds: 5)) == [])
+        let silent = frame(fleet(leaseSeconds: -1))
+        #expect(silent.workers.first?.record.name == "w")
+        #expect(silent.alarms.count == 1)
+        expect(
+            silent.alarms, .warning, "s1, s2, s3 and 497 more stopped sending heartbeats; others get the jobs.",
+            "gaia web")
+    }
+
+    @Test("An alarm says that a server does not answer, and how old the data is")
+    func servers() {
+        var seen = snapshot(ledger([worker()]))
+        #expect(alarms(seen, now: 2.9) == [])
+        let silent = alarms(seen, now: 12)
+        expect(silent, .bad, "The database does not answer, the data shown is 12 s old.", "GAIA_DATABASE_URL")
+        expect(silent, .bad, "The broker does not answer, the data shown is 12 s old.", "GAIA_AMQP_URL")
+        seen.ledger.failed("connection refused")
+        expect(
+            alarms(seen, now: 1), .bad,
+            "The database does not answer, the data shown is 1 s old: connection refused.", "start it")
+        seen.ledger.saw(ledger([worker()]), at: 2)
+        #expect(alarms(seen, now: 2) == [])
+        let never = FleetSnapshot(known: [], startedAt: 0)
+        #expect(alarms(never, now: 1) == [])
+        expect(alarms(never, now: 9), .bad, "The broker does not answer, there is no data from it yet.", "start it")
+    }
+
+    @Test("There are alarms for a missing leader and for overdue jobs")
+    func leadership() {
+        let seen = snapshot(
+            ledger([worker()]) { overview in
+                overview.leader = nil
+                (overview.overdue, overview.overdueSeconds) = (FleetOverview.countMax, 75)
+            })
+        expect(alarms(seen), .bad, "There is no leader: retries and scheduled jobs are stuck.", "gaia dispatcher")
+        expect(alarms(seen), .bad, "10,000+ jobs are overdue, the first by 75 s.", "gaia doctor")
+    }
+
+    @Test("There are alarms for expired and late leases and for lost workers, with the first names of many")
+    func leases() {
+        let lapsed = (8...12).map { worker("w\($0)", id: Int64($0), leaseSeconds: -Double($0 - 7)) }
+        expect(
+            alarms(snapshot(ledger(lapsed))), .bad,
+            "The leases of w8, w9, w10 and 2 more expired 5 s ago: other workers take over the jobs.", "restart")
+        expect(
+            alarms(snapshot(ledger([worker("w", leaseSeconds: 9, reported: 100, now: 121)]))), .warning,
+            "No lease renewal from w for 21 s.", "log")
+        let lost = worker("x", id: 2, state: "gone", lostSeconds: 4)
+        expect(
+            alarms(snapshot(ledger([worker(), lost]))), .warning, "x died 4 s ago; other workers take over the jobs.",
+            "restart it")
+        let drained = worker("x", id: 2, state: "gone")
+        let replaced = worker("x", id: 3)
+        #expect(alarms(snapshot(ledger([worker(), drained]))) == [])
+        #expect(alarms(snapshot(ledger([replaced, lost]))) == [])
+        expect(alarms(snapshot(ledger([drained]))), .bad, "There are no workers: no jobs run.", "gaia worker")
+    }
+
+    @Test("There are alarms for missing queues and queues without a consumer, but not for paused ones")
+    func queues() {
+        func with(_ queue: BrokerSnapshot.Queue, _ change: (inout LedgerSnapshot) -> Void = { _ in }) -> [Alarm] {
+            var told = ledger([worker()])
+            change(&told)
+            return alarms(snapshot(told, queues: [queue]))
+        }
+        let alone = BrokerSnapshot.Queue(name: "gaia.jobs.api", ready: 0, consumers: 0)
+        expect(with(alone), .bad, "gaia.jobs.api has no consumer, although there are workers for api.", "restart")
+        let paused = with(alone) { $0.pauses = [PauseRecord(scope: "api", reason: "a release", since: "")] }
+        #expect(paused.map(\.text) == ["api is paused: a release."] && paused[0].remedy == "to resume: gaia resume api")
+        let foreign = BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: 1_500, consumers: 0)
+        expect(
+            with(foreign), .bad, "gaia.jobs.browser has 1,500 jobs, but no worker serves browser.", "gaia worker")
+        #expect(with(BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: 0, consumers: 0)) == [])
+        let missing = BrokerSnapshot.Queue(name: "gaia.jobs.api", ready: nil, consumers: nil)
+        expect(with(missing), .bad, "Missing queue: gaia.jobs.api.", "gaia topology apply")
+        #expect(with(BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: nil, consumers: nil)) == [])
+        let asked = BrokerSnapshot.Queue(name: "gaia.enqueue", ready: 3, consumers: 0)
+        expect(with(asked), .bad, "gaia.enqueue has 3 requests, but no dispatcher consumes from it.", "gaia dispatcher")
+        let lost = BrokerSnapshot.Queue(name: "gaia.unroutable", ready: 2, consumers: 0)
+        expect(with(lost), .warning, "gaia.unroutable has 2 jobs of subsystems without a queue.", "gaia dead list")
+    }
+
+    @Test("There are alarms for failed jobs, too many connections and broker alarms, the most severe first")
+    func others() {
+        var history = History()
+        for (at, dead) in [(0.0, 1), (5, 4)] { history.add(ledger([worker()]) { $0.discardedJobs = dead }, at: at) }
+        var seen = snapshot(ledger([worker()]) { ($0.sessions, $0.sessionsMax) = (85, 100) }, at: 5)
+        seen.broker.saw(BrokerSnapshot(queues: [], alarms: ["rabbit@a is short of memory"]), at: 5)
+        let found = alarms(seen, history, now: 5)
+        expect(found, .warning, "3 jobs failed in the last minute.", "gaia dead list")
+        expect(found, .warning, "The database has 85 of 100 connections in use.", "max_connections")
+        expect(found, .bad, "rabbit@a is short of memory: all publishers are blocked.", "rabbitmq-diagnostics")
+        #expect(found.map(\.level) == [.bad, .warning, .warning])
+        seen.broker.saw(BrokerSnapshot(queues: [], managementFault: "it answers with 401"), at: 5)
+        expect(
+            alarms(seen, history, now: 5), .warning,
+            "The management plugin does not answer, so alarms of the broker are not shown: it answers with 401.",
+            "GAIA_MANAGEMENT_URL")
+        let many = (1...FleetStore.workersMax).map { worker("w\($0)", id: Int64($0)) }
+        #expect(alarms(snapshot(ledger(many))) == [])
+        expect(
+            alarms(snapshot(ledger(many) { $0.workers = 1_200 })), .note,
+            "Only 1,000 of 1,200 workers are shown; totals leave out the rest.", "dashboards")
+    }
+
+    @Test("Notices of several workers that differ only in numbers are shown once")
+    func notices() {
+        let workers = (1...4).map {
+            worker(
+                "w\($0)", id: Int64($0),
+                load: [counters("api", ended: 0, notices: ["breaker of a:80 is open for \($0) ms"])])
+        }
+        #expect(
+            alarms(snapshot(ledger(workers))).map(\.text) == [
+                "w1, w2, w3 and 1 more, api: breaker of a:80 is open for 1 ms"
+            ])
+    }
+}
