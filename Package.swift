@@ -121,17 +121,22 @@ let process: [Target.Dependency] = [
 
 /// What features are made of.
 let feature: [Target.Dependency] =
-    process + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages", "FleetStatus", arguments]
+    process + hummingbird + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages", "FleetStatus", arguments]
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
-    features.library("JobsAPIFeature", feature),
+    features.library("JobsAPIFeature", feature, texts: ["openapi.json"]),
     features.tests("JobsAPITests", ["JobsAPIFeature", "WebTestKit"]),
 
-    features.library("LiveFeature", feature),
+    features.library(
+        "LiveFeature",
+        feature + webSockets + [
+            "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
+            .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
+        ], texts: ["openapi.json", "gaia-live.js"]),
     features.tests("LiveTests", ["LiveFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("PullWorkersFeature", feature, texts: ["Schema"]),
+    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Schema", "openapi.json"]),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "WebTestKit"]),
 
     features.library(
@@ -142,16 +147,17 @@ let featureTargets: [Target] = [
 
     features.library(
         "GatewayFeature",
-        feature + ["CLinux"] + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
-        texts: ["haproxy.cfg"]),
+        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux"]
+            + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
+        texts: ["openapi.json", "haproxy.cfg"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"]),
     features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
 
     features.library(
-        "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", "CurlClient", metrics],
-        texts: ["Queries", "Schema"], isTestable: true),
+        "MemoryFeature", feature + ["GatewayFeature", "APISubsystem", "AddressPolicy", "CurlClient", metrics],
+        texts: ["Queries", "Schema", "openapi.json"], isTestable: true),
     features.tests(
         "MemoryTests",
         [
@@ -163,7 +169,10 @@ let featureTargets: [Target] = [
     features.library("UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
     features.tests(
         "UsabilityTests",
-        ["FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
+        [
+            "FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit",
+            "PostgresClient", "TestSupport",
+        ]),
 ]
 
 /// Links Swift's libraries into the program, so that it runs where no Swift is installed. Packed relocations make the file and the
@@ -301,13 +310,11 @@ let package = Package(
         web.tests("FleetHTTPTests", ["FleetHTTP", "FleetTestKit"]),
         web.library(
             "FleetWeb",
-            process + hummingbird + webSockets + [
-                "FleetHTTP", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability", "FleetWorker", "CurlClient",
+            process + hummingbird + [
+                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
                 "Digests",
-                "AddressPolicy", coreMetrics, deque, tracing, .product(name: "HummingbirdCore", package: "hummingbird"),
-                .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-            ],
-            texts: ["openapi.json", "Live/gaia-live.js"]),
+                coreMetrics, tracing,
+            ], texts: ["openapi.json"]),
         web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
@@ -442,7 +449,7 @@ let package = Package(
             [
                 "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
                 "CurlClient", "FleetStack",
-                "FleetWeb", log,
+                "FleetWeb", "PullWorkersFeature", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
@@ -472,7 +479,7 @@ let package = Package(
                 "FleetObservability", "FleetTracing", "FleetDoctor", "FleetStatus", "FleetPages", "FleetProfiler", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
-                "GatewayFeature", "MemoryFeature", tracing,
+                "GatewayFeature", tracing,
                 "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems", "FleetHost",
             ]),
         // What is deployed.

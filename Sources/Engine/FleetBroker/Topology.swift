@@ -45,11 +45,6 @@ extension FleetBroker {
         return topology
     }
 
-    /// - Parameter offset: a number, or `last` for the last events that were written together.
-    package static func liveSubscription(from offset: AMQPValue) -> AMQPSubscription {
-        AMQPSubscription(queue: liveStream, prefetch: 256, arguments: ["x-stream-offset": offset])
-    }
-
     /// The broker deletes only whole segment files, so they are small.
     private static let stream: [String: AMQPValue] = [
         "x-queue-type": .string("stream"), "x-max-age": .string("24h"), "x-max-length-bytes": .int(1 << 30),
@@ -76,4 +71,11 @@ extension FleetBroker {
     private static let returningToJobs: [String: AMQPValue] = quorumWithDeadLetters.merging([
         "x-dead-letter-exchange": .string(jobsExchange)
     ]) { $1 }
+}
+
+extension AMQPTopology {
+    package func adding(_ other: AMQPTopology) -> AMQPTopology {
+        AMQPTopology(
+            exchanges: exchanges + other.exchanges, queues: queues + other.queues, bindings: bindings + other.bindings)
+    }
 }

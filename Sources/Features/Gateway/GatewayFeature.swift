@@ -13,6 +13,12 @@ package struct GatewayFeature: Feature {
 
     package init() {}
 
+    package func web(_ context: WebContext) throws -> (any WebPart)? {
+        var registry = try context.settings.settings(RegistrySettings.self)
+        registry.allowsLoopback = context.configuration.isDevelopment
+        return try GatewayAPI(context, registry)
+    }
+
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         PagePart(routes: [ServicesPage.route])
     }

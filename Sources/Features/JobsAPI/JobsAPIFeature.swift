@@ -1,8 +1,11 @@
 import FleetHost
+import FleetWeb
 
 /// Jobs and schedules over HTTP.
 package struct JobsAPIFeature: Feature {
     package let name = "jobs-api"
 
     package init() {}
+
+    package func web(_ context: WebContext) -> (any WebPart)? { JobAPI(context) }
 }

@@ -1,3 +1,5 @@
+import AMQPClient
+import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
@@ -8,13 +10,19 @@ import FleetWeb
 package struct LiveFeature: Feature {
     package let name = "live"
     package let settings: [any SettingGroup.Type] = [LiveSettings.self]
+    package let tokenCommands: [any ParsableCommand.Type] = [LiveTokenCommand.self]
 
     package init() {}
 
-    package func pages(_ setup: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+    package var topology: AMQPTopology { LiveStream.topology }
+
+    package func web(_ context: WebContext) throws -> (any WebPart)? { try LiveHub(context) }
+
+    package func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart? {
+        let signer = try settings.liveSigner() ?? setup.http.token.signer
         var part = PagePart()
         part.eventToken = {
-            setup.http.signer.token(for: LiveGrant(user: $0, topics: [$1], publish: [], expiresAt: $2))
+            signer.token(for: LiveGrant(user: $0, topics: [$1], publish: [], expiresAt: $2))
         }
         return part
     }

@@ -7,6 +7,7 @@ import FleetHost
 import FleetModel
 import FleetPages
 import FleetStore
+import FleetWeb
 import PostgresClient
 
 /// What applications remember about their users.
@@ -27,6 +28,8 @@ package struct MemoryFeature: Feature {
     ]
 
     package init() {}
+
+    package func web(_ context: WebContext) throws -> (any WebPart)? { try MemoryAPI(context) }
 
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         var part = PagePart()

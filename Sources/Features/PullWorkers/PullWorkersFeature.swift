@@ -19,6 +19,8 @@ package struct PullWorkersFeature: Feature {
 
     package init() {}
 
+    package func web(_ context: WebContext) throws -> (any WebPart)? { try PullAPI(context) }
+
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }
 
     package var faults: [Fault] { [.offersStuck, .sessionWaiting] }

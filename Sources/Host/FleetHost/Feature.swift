@@ -6,6 +6,7 @@ import FleetModel
 import FleetPages
 import FleetStatus
 import FleetStore
+import FleetWeb
 import ServiceLifecycle
 
 /// # FleetHost
@@ -34,6 +35,8 @@ package protocol Feature: Sendable {
     var settings: [any SettingGroup.Type] { get }
     /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
     var commands: [any ParsableCommand.Type] { get }
+    /// Subcommands of `gaia token`.
+    var tokenCommands: [any ParsableCommand.Type] { get }
     /// Subcommands of `gaia-lab demo`.
     var demos: [any Demo.Type] { get }
 
@@ -54,6 +57,8 @@ package protocol Feature: Sendable {
     func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
     /// Its pages, actions and assets in `gaia web`.
     func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart?
+    /// Its routes and background work in `gaia web`.
+    func web(_ context: WebContext) throws -> (any WebPart)?
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
@@ -69,6 +74,7 @@ extension Feature {
     package var schema: Schema? { nil }
     package var settings: [any SettingGroup.Type] { [] }
     package var commands: [any ParsableCommand.Type] { [] }
+    package var tokenCommands: [any ParsableCommand.Type] { [] }
     package var demos: [any Demo.Type] { [] }
     package var subsystems: [SubsystemFactory] { [] }
     package var jobTypes: [JobDefinition] { [] }
@@ -78,6 +84,7 @@ extension Feature {
     package var roles: [PageRole] { [] }
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
+    package func web(_: WebContext) throws -> (any WebPart)? { nil }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }

@@ -93,12 +93,11 @@ package struct Features: Sendable {
 
     /// The engine's topology with queues for these subsystems, and what the features add.
     package func topology(subsystems: some Sequence<String>) -> AMQPTopology {
-        on.map(\.topology).reduce(into: FleetBroker.topology(subsystems: subsystems)) { whole, part in
-            whole.exchanges += part.exchanges
-            whole.queues += part.queues
-            whole.bindings += part.bindings
-        }
+        on.reduce(FleetBroker.topology(subsystems: subsystems)) { $0.adding($1.topology) }
     }
+
+    /// For ``HTTPService``.
+    package var webParts: [(WebContext) throws -> (any WebPart)?] { on.map { feature in { try feature.web($0) } } }
 
     package func duties(_ settings: FleetConfiguration) -> @Sendable (DutyContext) throws -> [any Duty] {
         { context in try on.flatMap { try $0.duties(context, settings: settings) } }

@@ -1,7 +1,7 @@
 import CurlClient
 import FleetModel
 import FleetStore
-import FleetWeb
+import PullWorkersFeature
 
 /// The pull worker of a run. It takes session tasks and ordinary pull jobs, and reports their effects to the target.
 package struct ChaosSession: Sendable {

@@ -1,7 +1,7 @@
 import FleetModel
 import FleetStore
-import FleetWeb
 import FoundationEssentials
+import PullWorkersFeature
 import Synchronization
 
 /// A pull worker for fault injection and benchmarks. It registers, sends heartbeats, and claims jobs with long polls. When it

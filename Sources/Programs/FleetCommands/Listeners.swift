@@ -1,11 +1,12 @@
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetObservability
 import FleetStore
 import FleetWeb
-import FleetWorker
 import Foundation
 import GAIAFleetMonitoring
+import ServiceLifecycle
 
 extension FleetConfiguration {
     /// The configuration of `gaia web`.
@@ -30,24 +31,26 @@ extension FleetConfiguration {
             address: address, token: token, amqp: try amqp(name), database: try database(name), name: name)
         configuration.settings = settings
         configuration.shared = shared
-        configuration.pull = try self.settings(PullSettings.self)
-        configuration.worker = try self.settings(WorkerSettings.self)
-        configuration.live = try self.settings(LiveSettings.self)
-        configuration.registry = try self.settings(RegistrySettings.self)
-        if let signer = try signer() { configuration.signer = signer }
+        configuration.schemas = features.schemas
+        configuration.jobTypes = features.on.flatMap(\.jobTypes)
+        configuration.topology = features.topology(subsystems: Set(configuration.jobTypes.map(\.type.subsystem)))
         return configuration
     }
 
-    /// Signs with `live.key`, or else with `http.token`; nil if neither is set.
-    func signer() throws -> TokenSigner? {
-        let (live, http) = try (settings(LiveSettings.self), settings(HTTPSettings.self))
-        guard let key = try secret("live", live.key, live.keyFile, named: "key") else {
-            return try bearerToken("http", http.token, http.tokenFile)?.signer
-        }
-        // RFC 7518, section 3.2. Every client has a token, against which it could try keys.
-        guard key.utf8.count >= 32 else {
-            throw ConfigurationError("live.key", "it needs at least 32 characters; try: openssl rand -hex 32")
-        }
-        return TokenSigner(key: Array(key.utf8))
+    /// The web server, with the parts of all features that are on.
+    func web(
+        _ http: HTTPConfiguration, _ registry: MetricsRegistry, onReady: @escaping @Sendable (HTTPAddress) -> Void
+    ) throws -> HTTPService {
+        try HTTPService(
+            http, settings: self, logger: logger, metrics: registry,
+            parts: features.webParts + [{ try Mounted(site($0.configuration)) }], onReady: onReady)
     }
+}
+
+/// Serves pages that also work in the background.
+private struct Mounted: WebPart {
+    let pages: (any Pages)?
+    let services: [any Service]
+
+    init(_ site: some Pages & Service) { (pages, services) = (site, [site]) }
 }

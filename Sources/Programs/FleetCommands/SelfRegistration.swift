@@ -4,6 +4,7 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
+import GatewayFeature
 import Logging
 import ServiceLifecycle
 import Synchronization

@@ -3,6 +3,7 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
+import GatewayFeature
 
 /// `gaia service list`
 struct ServiceCommand: AsyncParsableCommand {

@@ -19,10 +19,12 @@ extension DashboardUser.Role: ExpressibleByArgument {
 
 /// `gaia token add|list|remove`
 struct TokenCommand: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "token",
-        abstract: "Manage the access tokens of pull workers, sessions, services and the dashboard.",
-        subcommands: [Add.self, List.self, Remove.self, Live.self])
+    static var configuration: CommandConfiguration {
+        CommandConfiguration(
+            commandName: "token",
+            abstract: "Manage the access tokens of pull workers, sessions, services and the dashboard.",
+            subcommands: [Add.self, List.self, Remove.self] + Features.ofProgram.all.flatMap(\.tokenCommands))
+    }
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(

@@ -47,11 +47,9 @@ extension FleetConfiguration {
         let http = try settings(HTTPSettings.self)
         let token = http.token == nil && http.tokenFile == nil ? AccessSecret.random() : nil
         var server = try self.http(name: nil, listen: "127.0.0.1:0", token: token)
-        server.registry.allowsLoopback = true
+        server.isDevelopment = true
         let webEntry = try SelfRegistration("web", server.name, self)
-        let dashboard = try site(server)
-        let memory = try MemoryAPI(self, server, metrics: registry)
-        let web = HTTPService(server, pages: dashboard, memory: memory, logger: logger, metrics: registry) {
+        let web = try self.web(server, registry) {
             webEntry.ready(on: $0)
             let url: PrintableText = "  export GAIA_PULL_URL='http://\($0.description)'"
             let page: PrintableText = "The dashboard: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
@@ -81,7 +79,7 @@ extension FleetConfiguration {
                 services.append(admin)
             }
             // The last service shuts down first.
-            services += [dashboard, memory, web, webEntry.service(web.store)]
+            services += web.services + [webEntry.service(web.store)]
             try await serve(services + gateway, logger: logger)
         }
     }

@@ -31,12 +31,8 @@ struct WebCommand: AsyncParsableCommand {
             mallopt(M_ARENA_MAX, 2)
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("web", configuration.name, registry)
-            let dashboard = try loaded.site(configuration)
             let registration = try SelfRegistration("web", configuration.name, loaded)
-            let memory = try MemoryAPI(loaded, configuration, metrics: registry)
-            let web = HTTPService(
-                configuration, pages: dashboard, memory: memory, logger: loaded.logger, metrics: registry
-            ) {
+            let web = try loaded.web(configuration, registry) {
                 registration.ready(on: $0)
                 monitor.stage = .serving
                 StartUpCode.release()
@@ -45,7 +41,7 @@ struct WebCommand: AsyncParsableCommand {
             monitor.add(web.health)
             let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-            let services: [(any Service)?] = [exporter, dashboard, memory, web, registration.service(web.store), admin]
+            let services: [(any Service)?] = [exporter] + web.services + [registration.service(web.store), admin]
             try await serve(services.compactMap(\.self), logger: loaded.logger)
         }
     }

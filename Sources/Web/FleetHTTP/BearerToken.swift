@@ -24,8 +24,6 @@ package struct BearerToken: Sendable, CustomStringConvertible {
         }
     }
 
-    package init(bytes: [UInt8]) { self.bytes = bytes }
-
     /// The result of checking the header `Authorization` (RFC 6750, section 2.1).
     package enum Verdict {
         case valid, missing, malformed, wrong

@@ -1,6 +1,6 @@
 import AMQPClient
 import FleetModel
-import FleetWorker
+import FleetStore
 import FoundationEssentials
 import PostgresClient
 
@@ -16,13 +16,13 @@ package struct HTTPConfiguration: Sendable {
     /// Can be used as properties of this type: `configuration.waitsMax`.
     package var settings = HTTPSettings()
     package var shared = SharedSettings()
-    package var pull = PullSettings()
-    package var live = LiveSettings()
-    package var registry = RegistrySettings()
-    /// Checks the tokens of the clients of live events.
-    package var signer: TokenSigner
-    /// `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
-    package var worker = WorkerSettings()
+    /// The job types that it stores in the ledger, and what it needs in the broker, before it listens.
+    package var jobTypes: [JobDefinition] = []
+    package var topology = AMQPTopology()
+    /// The parts of the ledger that it waits for.
+    package var schemas: [Schema] = [.engine, .web]
+    /// Whether it runs in `gaia up`, where parts can have laxer defaults.
+    package var isDevelopment = false
     package var host = ProcessInfo.processInfo.hostName
     /// Whether to wait for the broker and the database before listening. If not, requests get 503 until they are there.
     package var awaitsServers = true
@@ -35,8 +35,6 @@ package struct HTTPConfiguration: Sendable {
 
     /// The values of `wait` that a client can send, in seconds, as in `openapi.json`.
     package static let waitRange = 0...60
-    /// The maximum number of jobs in one request.
-    package static let jobsMax = 1_000
     /// The memory for the bodies of all current requests, as a multiple of the largest body.
     package static let bodyBudgetFactor = 16
     /// If the response is sent before the whole body has arrived, the rest is read and discarded for this long. Otherwise the
@@ -48,7 +46,6 @@ package struct HTTPConfiguration: Sendable {
     ) {
         self.address = address
         self.token = token
-        signer = token.signer
         self.amqp = amqp
         self.database = database
         self.name = name
@@ -97,7 +94,7 @@ package struct HTTPSettings: SettingGroup {
             "http.token_file", \.tokenFile, example: "/run/secrets/gaia-http-token", "A file that contains the token."),
         .number(
             "http.connections", \.connectionsMax, 1...100_000,
-            "The maximum number of open connections. Clients of live events can use three quarters of them."),
+            "The maximum number of open connections. WebSockets and event streams can use three quarters of them."),
         .number(
             "http.waits", \.waitsMax, 1...100_000,
             "The maximum number of requests that wait for a result, and of claims that wait for a job."),

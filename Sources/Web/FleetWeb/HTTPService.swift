@@ -2,11 +2,11 @@ import AMQPClient
 import CoreMetrics
 import FleetBroker
 import FleetBrokerHealth
+import FleetConfiguration
 import FleetDispatcher
 import FleetModel
 import FleetObservability
 import FleetStore
-import FleetWorker
 import Logging
 import PostgresClient
 import ServiceLifecycle
@@ -17,28 +17,24 @@ package final class HTTPService: Service {
     private let configuration: HTTPConfiguration
     private let logger: Logger
     private let onReady: @Sendable (HTTPAddress) -> Void
-    private let pool, leasePool: PostgresPool
+    private let pool, reservedPool: PostgresPool
     private let publisher: AMQPPublisher
-    private let replies: ReplyQueue
-    private let waits: WaitRegistry
+    private let context: WebContext
     private let responder: Responder
-    private let intake: OfferIntake
-    private let live: LiveHub
-    private let claims: WaitingClaims
-    private let registry: RegistryAPI
     private let listener: PostgresListener
     private let publishing = LinkStatus(role: "publish", part: "web")
     private let databaseRecord = DatabaseRecord()
 
     /// - Parameters:
-    ///   - metrics: counts the jobs of pull workers; nil for the factory of the process.
+    ///   - metrics: nil for the factory of the process.
+    ///   - parts: each creates one part, or none. Its context has the parts before it.
     ///   - onReady: called with the address as soon as the server listens.
     package init(
-        _ configuration: HTTPConfiguration, pages: (any Pages)? = nil, memory: (any MemoryService)? = nil,
-        logger: Logger,
-        metrics: (any MetricsFactory)? = nil,
+        _ configuration: HTTPConfiguration, settings: FleetConfiguration, logger: Logger,
+        metrics: (any MetricsFactory)? = nil, parts: [(WebContext) throws -> (any WebPart)?],
         onReady: @escaping @Sendable (HTTPAddress) -> Void = { _ in }
-    ) {
+    ) throws {
+        let metrics = metrics ?? MetricsSystem.factory
         self.configuration = configuration
         self.logger = logger
         self.onReady = onReady
@@ -50,56 +46,75 @@ package final class HTTPService: Service {
         // A request that waits for a locked row blocks a connection that others need.
         database.lockTimeout = min(database.lockTimeout, .seconds(1))
         let took = Timer(
-            label: "gaia_database_seconds", dimensions: [("part", "web")], factory: metrics ?? MetricsSystem.factory)
+            label: "gaia_database_seconds", dimensions: [("part", "web")], factory: metrics)
         pool = PostgresPool(
             configuration: database, logger: logger, onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) }
         )
         database.poolSize = 2
-        leasePool = PostgresPool(configuration: database, logger: logger)
-        listener = PostgresListener(
-            configuration: database, channels: [FleetStore.offerChannel, FleetStore.gatewayChannel], logger: logger)
+        reservedPool = PostgresPool(configuration: database, logger: logger)
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
         amqp.connectionName = "\(configuration.name) http publishing"
         publisher = AMQPPublisher(
             configuration: amqp, publishTimeout: configuration.backendTimeout, logger: logger,
             onEvent: { [publishing] in publishing.note($0) })
-        amqp.connectionName = "\(configuration.name) http waiting"
-        let waits = WaitRegistry(limit: configuration.waitsMax)
-        self.waits = waits
-        replies = ReplyQueue(
-            amqp, prefix: FleetBroker.waitPrefix, logger: logger, onEvent: { waits.noteLink($0) })
-        live = LiveHub(configuration, publisher: publisher, logger: logger)
         let store = FleetStore(pool: pool)
-        intake = OfferIntake(configuration, store: store, metrics: metrics, logger: logger)
-        claims = WaitingClaims(
-            store: store, affinityWait: configuration.pull.affinityWait, limit: configuration.waitsMax, logger: logger)
-        registry = RegistryAPI(store: store, configuration: configuration)
+        var context = WebContext(
+            configuration: configuration, settings: settings, store: store,
+            reservedStore: FleetStore(pool: reservedPool), publisher: publisher,
+            enqueuer: Enqueuer(
+                store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
+                patience: configuration.backendTimeout), metrics: metrics, logger: logger)
+        for make in parts { if let part = try make(context) { context.parts.append(part) } }
+        self.context = context
+        let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()
+        listener = PostgresListener(configuration: database, channels: channels, logger: logger)
         responder = Responder(
-            api: JobAPI(
-                store: store,
-                enqueuer: Enqueuer(
-                    store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
-                    patience: configuration.backendTimeout),
-                waits: waits, live: live,
-                pull: PullAPI(
-                    store: store, leases: FleetStore(pool: leasePool), claims: claims, intake: intake,
-                    configuration: configuration),
-                replyQueue: replies.name, registry: registry, memory: memory,
-                description: Array(EmbeddedText.openapi_json.utf8),
-                logger: logger),
-            configuration: configuration,
-            pages: pages, budget: BodyBudget(bytes: configuration.bodyBytesMax * HTTPConfiguration.bodyBudgetFactor),
-            logger: logger)
+            try Self.routes(describing: context.parts) + context.parts.flatMap(\.routes),
+            pages: context.parts.compactMap(\.pages), context)
     }
 
-    package var store: FleetStore { FleetStore(pool: pool) }
+    package var store: FleetStore { context.store }
 
-    private enum Part { case served, other }
+    /// The services of the parts, and then this one. Services shut down in reverse order.
+    package var services: [any Service] { context.parts.flatMap(\.services) + [self] }
+
+    /// The routes that exist without any part.
+    private static func routes(describing parts: [any WebPart]) throws -> [RouteGroup] {
+        let whole = try parts.compactMap(\.openAPI).reduce(RawJSON(EmbeddedText.openapi_json)) {
+            merged($0, try RawJSON($1))
+        }
+        let description = Array(whole.text.utf8)
+        return [
+            RouteGroup(
+                "/healthz", credential: .anyone, [Route(.get) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8)) }]),
+            RouteGroup("/openapi.json", credential: .anyone, [Route(.get) { _ in .json(.ok, description) }]),
+        ]
+    }
+
+    /// Joins arrays, and objects member by member. Numbers keep their spelling and members their order.
+    private static func merged(_ left: RawJSON, _ right: RawJSON) -> RawJSON {
+        if let first = left.elements, let second = right.elements {
+            return RawJSON(unchecked: "[\((first + second).map(\.text).joined(separator: ","))]")
+        }
+        guard let first = left.members, let second = right.members else { return right }
+        var json = JSONWriter()
+        json.beginObject()
+        for (name, value) in first {
+            json.member(named: name, json: (right[name].map { merged(value, $0) } ?? value).text)
+        }
+        for (name, value) in second where !first.contains(where: { $0.name == name }) {
+            json.member(named: name, json: value.text)
+        }
+        json.endObject()
+        return RawJSON(unchecked: json.text)
+    }
+
+    private enum Ended { case served, other }
 
     /// - Throws: ``HTTPListenError``, or a permanent error of the broker or the database.
     package func run() async throws {
-        try await withThrowingTaskGroup(of: Part.self) { group in
+        try await withThrowingTaskGroup(of: Ended.self) { group in
             func add(_ body: @escaping @Sendable () async throws -> Void) {
                 group.addTask {
                     try await body()
@@ -114,41 +129,25 @@ package final class HTTPService: Service {
                 throw error
             }
             add { try await self.publisher.run() }
-            add { try await self.leasePool.run() }
+            add { try await self.reservedPool.run() }
             add { try await self.listener.run() }
             add {
+                let signals = self.context.parts.flatMap { $0.notifications.map { (channel: $0, signal: $1) } }
                 for await notification in self.listener.notifications {
-                    switch notification {
-                    case .message(FleetStore.gatewayChannel, _): self.registry.changed.notify()
-                    case .message: self.claims.wakeUp.notify()
-                    case .reconnected, .lagged:
-                        for signal in [self.registry.changed, self.claims.wakeUp] { signal.notify() }
+                    for (channel, signal) in signals {
+                        if case .message(let other, _) = notification, other != channel { continue }
+                        signal.notify()
                     }
                 }
             }
-            add { try await self.replies.consumer.run() }
-            add {
-                for await batch in self.replies.consumer.deliveries {
-                    for delivery in batch { self.waits.arrived(delivery) }
-                    self.replies.consumer.acknowledge(batch.map(\.tag))
-                }
-            }
             group.addTask {
-                async let _ = self.claims.run()
-                async let _ = self.live.run()
-                async let _ = self.registry.run()
-                async let intake: Void = self.intake.run()
-                try await self.serve()
-                await self.live.settle()
-                self.intake.stop()
-                await intake
+                try await self.runParts()
                 return .served
             }
-            while let part = try await group.next(), part != .served {}
-            await replies.consumer.close()
+            while let ended = try await group.next(), ended != .served {}
             await publisher.close()
             await listener.close()
-            await leasePool.close()
+            await reservedPool.close()
             await pool.close()
             try await group.waitForAll()
         }
@@ -156,34 +155,45 @@ package final class HTTPService: Service {
 
     private func awaitServers() async throws {
         let limit = configuration.startWait
-        try await store.awaitReady(configuration.database, limit: limit, logger: logger)
-        try await store.remember([SessionTask.definition])
-        let topology = FleetBroker.topology(subsystems: [SessionTask.type.subsystem], live: true)
-        try await FleetBroker.awaitReady(configuration.amqp, topology, limit: limit, logger: logger)
+        try await store.awaitReady(configuration.database, schemas: configuration.schemas, limit: limit, logger: logger)
+        try await store.remember(configuration.jobTypes)
+        try await FleetBroker.awaitReady(configuration.amqp, configuration.topology, limit: limit, logger: logger)
+    }
+
+    /// Returns when the server has stopped and all parts have finished.
+    private func runParts() async throws {
+        try await withThrowingTaskGroup(of: Ended.self) { group in
+            for part in context.parts {
+                group.addTask {
+                    do { try await part.run() } catch  where Task.isCancelled {}
+                    return .other
+                }
+            }
+            group.addTask {
+                try await self.serve()
+                for part in self.context.parts.reversed() { await part.finish() }
+                return .served
+            }
+            while let ended = try await group.next(), ended != .served {}
+            group.cancelAll()
+        }
     }
 
     private func serve() async throws {
-        // Connect to the broker first, so that the first requests can wait for jobs. If the broker is unreachable, start without
-        // it.
-        if await !waits.awaitLink(within: configuration.backendTimeout) {
-            logger.warning(
-                "http: requests with 'wait' are refused until the broker is reachable")
-        }
+        let parts = context.parts
+        for part in parts { await part.awaitStart() }
         try await Listener(
             address: configuration.address, connectionsMax: configuration.connectionsMax,
             idleTimeout: configuration.idleTimeout, name: "http", logger: logger,
-            upgrade: { [live] in WebSocketChannel(http: $0, hub: live) }
+            upgrade: parts.compactMap(\.upgrade).first
         ).serve(responder, onReady: onReady) {
-            self.waits.endAll()
-            self.claims.close()
-            self.registry.close()
-            self.live.close()
+            for part in parts { part.beginShutdown() }
         }
     }
 
     // MARK: Health and metrics
 
-    /// The process is ready without the broker: pull workers must still reach it to renew their leases and complete their jobs.
+    /// The process is ready without the broker: clients must still reach it for all that needs only the database.
     package var health: [HealthCheck] {
         [
             HealthCheck("database", isNeeded: true) { await self.databaseRecord.health(self.pool) },
@@ -192,20 +202,12 @@ package final class HTTPService: Service {
                 self.publishing.describe(in: &health)
                 return health
             },
-            HealthCheck("live", isNeeded: false) { self.live.health },
-            HealthCheck("intake", isNeeded: false) {
-                await self.intake.worker?.intakeHealth()
-                    ?? ComponentHealth(.fail, "new jobs do not reach pull workers; see the log")
-            },
-        ]
+        ] + context.parts.flatMap(\.health)
     }
 
     /// For `MetricsRegistry.collect(_:)`.
     package func metrics() -> [MetricSample] {
-        let waiting = MetricSample(
-            "gaia_web_waiting_claims", .gauge, help: "Claims of pull workers that wait for a job.", [],
-            value: Double(claims.count))
-        return [waiting] + live.samples + publishing.samples() + publisher.samples(part: "web")
+        context.parts.flatMap(\.samples) + publishing.samples() + publisher.samples(part: "web")
             + databaseRecord.samples(pool, part: "web")
     }
 }

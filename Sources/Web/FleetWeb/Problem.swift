@@ -2,18 +2,19 @@ import FleetModel
 import HTTPTypes
 import Hummingbird
 import NIOCore
+import PostgresClient
 
 /// An error response, as `application/problem+json` (RFC 9457). `detail` says what to do.
-struct Problem: Error, Sendable {
-    let status: HTTPResponse.Status
-    let detail: String
+package struct Problem: Error, Sendable {
+    package let status: HTTPResponse.Status
+    package let detail: String
     /// Additional members of the JSON object.
-    var members: [(name: StaticString, value: String)] = []
-    /// The result for each job as JSON text, if no job of a list could be enqueued.
-    var jobs: String?
+    package var members: [(name: StaticString, value: String)] = []
+    /// Additional members whose values are JSON texts.
+    package var documents: [(name: StaticString, json: String)] = []
     var headers: HTTPFields = [:]
 
-    init(_ status: HTTPResponse.Status, _ detail: String) {
+    package init(_ status: HTTPResponse.Status, _ detail: String) {
         self.status = status
         self.detail = detail
     }
@@ -26,25 +27,25 @@ struct Problem: Error, Sendable {
         json.member("status", status.code)
         json.member("detail", detail)
         for (name, value) in members { json.member(name, value) }
-        if let jobs { json.member("jobs", json: jobs) }
+        for (name, text) in documents { json.member(name, json: text) }
         json.endObject()
         return .json(status, json.bytes, headers, type: "application/problem+json")
     }
 
     // MARK: Common problems
 
-    static func badRequest(_ detail: String) -> Problem { Problem(.badRequest, detail) }
+    package static func badRequest(_ detail: String) -> Problem { Problem(.badRequest, detail) }
 
-    static func unauthorized(_ detail: String, error: String? = nil) -> Problem {
+    package static func unauthorized(_ detail: String, error: String? = nil) -> Problem {
         var problem = Problem(.unauthorized, detail)
         problem.headers[.wwwAuthenticate] = "Bearer" + (error.map { " error=\"\($0)\"" } ?? "")
         return problem
     }
 
-    static func tooLarge(_ detail: String) -> Problem { Problem(.contentTooLarge, detail) }
+    package static func tooLarge(_ detail: String) -> Problem { Problem(.contentTooLarge, detail) }
 
     /// A temporary problem: the broker or the database is unreachable, or a limit is reached.
-    static func unavailable(_ detail: String) -> Problem {
+    package static func unavailable(_ detail: String) -> Problem {
         var problem = Problem(.serviceUnavailable, detail)
         problem.headers[.retryAfter] = String(retryAfterSeconds)
         return problem
@@ -55,7 +56,7 @@ struct Problem: Error, Sendable {
 }
 
 extension Response {
-    static func json(
+    package static func json(
         _ status: HTTPResponse.Status, _ bytes: [UInt8], _ headers: HTTPFields = [:], type: String = "application/json"
     ) -> Response {
         var headers = headers
@@ -63,5 +64,31 @@ extension Response {
         // A cached response could show an old state of the job.
         headers[.cacheControl] = "no-store"
         return Response(status: status, headers: headers, body: .init(byteBuffer: ByteBuffer(bytes: bytes)))
+    }
+}
+
+extension HTTPResponse.Status {
+    /// 207, from WebDAV: the response has several results.
+    package static var multiStatus: Self { .init(code: 207, reasonPhrase: "Multi-Status") }
+}
+
+extension PostgresError {
+    /// Whether the server or the connection failed, and not the statement.
+    var isOutage: Bool {
+        switch kind {
+        case .connectionLost, .outcomeUnknown, .unavailable, .acquireTimeout, .timeout, .closed, .cancelled: true
+        case .server: isTransient
+        case .decoding, .invalidConfiguration: false
+        }
+    }
+}
+
+/// Repeats a statement once if its connection was lost. All statements of the HTTP interface can be repeated safely. The pool itself
+/// waits for a connection.
+package func retryingOnce<Value: Sendable>(_ body: () async throws -> Value) async throws -> Value {
+    do {
+        return try await body()
+    } catch let error as PostgresError where error.kind == .connectionLost || error.kind == .outcomeUnknown {
+        return try await body()
     }
 }

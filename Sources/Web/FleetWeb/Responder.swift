@@ -12,75 +12,27 @@ import Tracing
 /// The connection of a request.
 struct ConnectionContext: InitializableFromSource {
     let channel: any Channel
+    let routing: BasicRequestContext
 
-    init(source: ApplicationRequestContextSource) { channel = source.channel }
+    init(source: ApplicationRequestContextSource) { (channel, routing) = (source.channel, .init(source: source)) }
 }
 
-/// A request whose head is valid.
-struct Call: Sendable {
-    let method: HTTPRequest.Method
-    let resource: Resource
-    let target: RequestTarget
-    let headers: HTTPFields
-    let disconnect = ClientDisconnect()
-    /// The trace context for the jobs that it enqueues.
-    let traceparent: String?
-    /// How long the client wants to wait for the job to end. Nil if it does not wait.
-    let wait: Duration?
-    /// Only for the pull protocol, the registry and memories.
-    let accessToken: AccessToken?
-    let eventLoop: any EventLoop
-
-    /// Like `Task.sleep`, for time limits that are usually cancelled. A cancelled `Task.sleep` keeps memory until its time is over.
-    func sleep(for time: Duration) async throws {
-        let (over, continuation) = AsyncStream.makeStream(of: Never.self)
-        let timer = eventLoop.scheduleTask(in: .milliseconds(time.milliseconds)) { continuation.finish() }
-        defer { timer.cancel() }
-        for await _ in over {}
-        try Task.checkCancellation()
-    }
-}
-
-/// Tells a waiting request that its client has disconnected.
-final class ClientDisconnect: Sendable {
-    private let state = Mutex<(hasHappened: Bool, end: (@Sendable () -> Void)?)>((false, nil))
-
-    var hasHappened: Bool { state.withLock(\.hasHappened) }
-
-    func happened() {
-        let end = state.withLock { state in
-            state.hasHappened = true
-            return state.end
-        }
-        end?()
-    }
-
-    /// - Parameter end: called when the client disconnects; at once if it already has.
-    func whenHappened(_ end: @escaping @Sendable () -> Void) {
-        let isOver = state.withLock { state in
-            state.end = end
-            return state.hasHappened
-        }
-        if isOver { end() }
-    }
-}
-
-/// Checks each request (target, token, method, query, content type, body) and passes it to ``JobAPI``.
+/// Checks each request (credential, path, method, query, content type, body) and passes it to its ``Route``.
 ///
 /// This and the APIs are classes. Each request would keep several copies of a struct while it waits.
 final class Responder: HTTPResponder {
-    let api: JobAPI
-    let configuration: HTTPConfiguration
-    let pages: (any Pages)?
-    let budget: BodyBudget
-    let logger: Logger
-    private let gatewayToken: BearerToken
+    private let routes: RouteTable
+    private let pages: [any Pages]
+    private let configuration: HTTPConfiguration
+    private let tokens: FleetStore
+    private let budget: BodyBudget
+    private let logger: Logger
     private let outageLines = OncePerSecond()
 
-    init(api: JobAPI, configuration: HTTPConfiguration, pages: (any Pages)?, budget: BodyBudget, logger: Logger) {
-        (self.api, self.configuration, self.pages) = (api, configuration, pages)
-        (self.budget, self.logger) = (budget, logger)
-        gatewayToken = configuration.token.forGateways
+    init(_ groups: [RouteGroup], pages: [any Pages], _ context: WebContext) {
+        (routes, self.pages) = (RouteTable(groups), pages)
+        (configuration, tokens, logger) = (context.configuration, context.reservedStore, context.logger)
+        budget = BodyBudget(bytes: configuration.bodyBytesMax * HTTPConfiguration.bodyBudgetFactor)
     }
 
     func respond(to request: Request, context: ConnectionContext) async throws -> Response {
@@ -111,10 +63,8 @@ final class Responder: HTTPResponder {
         var isLast = false
         let target = Result { () throws(Problem) in try RequestTarget(request.head.path) }
         // An invalid target is reported after the token was checked.
-        let isPull = (try? target.get())?.isPull == true
-        let takesBothTokens = (try? target.get())?.takesBothTokens == true
-        let isScoped = isPull || (takesBothTokens && configuration.token.verdict(on: request.headers) == .wrong)
-        let isCrossOrigin = (try? target.get())?.isCrossOrigin == true
+        let match = try await routes.match(request.method, try? target.get(), context.routing)
+        let isCrossOrigin = match.group.isCrossOrigin
         if isCrossOrigin, isBodyRead, request.method == .options, request.headers.contains(.accessControlRequestMethod)
         {
             return Self.preflight
@@ -131,11 +81,7 @@ final class Responder: HTTPResponder {
             return response
         }
         do {
-            if request.method == .get, let target = try? target.get(), target.isEvents {
-                guard isBodyRead else { throw Problem.badRequest("send this request without a body") }
-                return try api.live.eventStream(request, target, on: context.channel)
-            }
-            if let pages, let target = try? target.get(), pages.serves(target.path) {
+            if let target = try? target.get(), let pages = pages.first(where: { $0.serves(target.path) }) {
                 span.operationName = "\(request.method.rawValue) \(target.path)"
                 let page = try await explaining(request) {
                     try await pages.respond(
@@ -143,20 +89,21 @@ final class Responder: HTTPResponder {
                 }
                 return finished(page)
             }
-            let call = try open(request, target, isScoped ? await accessToken(of: request) : nil, traceparent, context)
-            span.operationName = "\(request.method.rawValue) \(call.resource.route)"
-            span.set(["http.route": .string(call.resource.route)])
-            // A gateway needs its connection for the next request.
-            if call.wait != nil, !call.target.isGateway {
+            // Check the credential before reporting any other error.
+            let accessToken = try await check(match.group.credential, of: request, target)
+            let (route, call) = try open(request, target.get(), match, accessToken, traceparent, context)
+            span.operationName = "\(request.method.rawValue) \(match.path)"
+            span.set(["http.route": .string(match.path)])
+            if call.wait != nil, !match.group.keepsConnections {
                 isLast = true
                 // Keep reading after the body, to notice if the client disconnects. The connection cannot be reused then.
                 response = try await request.body.consumeWithInboundCloseHandler { body in
-                    try await answer(call, request, body, &isBodyRead)
+                    try await answer(call, route, match.group, request, body, &isBodyRead)
                 } onInboundClosed: {
                     call.disconnect.happened()
                 }
             } else {
-                response = try await answer(call, request, request.body, &isBodyRead)
+                response = try await answer(call, route, match.group, request, request.body, &isBodyRead)
             }
         } catch let problem as Problem {
             response = problem.response
@@ -166,7 +113,7 @@ final class Responder: HTTPResponder {
 
     // MARK: The head
 
-    /// Lets a web page of any origin be a pull worker, or get events. That is safe, because browsers never add an access token by themselves.
+    /// Lets a web page of any origin send requests. That is safe, because browsers never add a bearer token by themselves.
     private static var preflight: Response {
         Response(
             status: .noContent,
@@ -177,48 +124,48 @@ final class Responder: HTTPResponder {
             ])
     }
 
+    /// - Returns: the access token, if that is what the client has sent.
+    private func check(_ credential: Credential, of request: Request, _ target: Result<RequestTarget, Problem>)
+        async throws -> AccessToken?
+    {
+        switch credential {
+        case .anyone: break
+        case .accessToken: return try await accessToken(of: request)
+        case .either where configuration.token.verdict(on: request.headers) == .wrong:
+            return try await accessToken(of: request)
+        case .either, .httpToken: try authorize(request)
+        case .custom(let verify): try verify(request, target.get())
+        }
+        return nil
+    }
+
     private func accessToken(of request: Request) async throws -> AccessToken {
         let advice = "send a secret from 'gaia token add' as 'Authorization: Bearer SECRET'"
         guard let secret = BearerToken.presented(in: request.headers) else {
             throw Problem.unauthorized("the access token is missing; \(advice)")
         }
-        guard let token = try await explaining(request, { try await api.pull.accessToken(secret) }) else {
+        let token = try await explaining(request) {
+            try await retryingOnce { try await tokens.accessToken(hash: AccessSecret.hash(secret)) }
+        }
+        guard let token else {
             throw Problem.unauthorized("the access token is wrong or was removed; \(advice)", error: "invalid_token")
         }
         return token
     }
 
     private func open(
-        _ request: Request, _ target: Result<RequestTarget, Problem>, _ accessToken: AccessToken?,
+        _ request: Request, _ target: RequestTarget, _ match: RouteTable.Match, _ accessToken: AccessToken?,
         _ traceparent: String?, _ context: ConnectionContext
-    ) throws(Problem) -> Call {
-        // Check the token before reporting any other error.
-        if (try? target.get())?.isGateway == true {
-            guard gatewayToken.verdict(on: request.headers) == .valid else {
-                throw .unauthorized("only gaia gateway can use this path; it needs the same http.token as gaia web")
-            }
-        } else if accessToken == nil, (try? target.get())?.isPublic != true {
-            try authorize(request)
-        }
-        let resource = try target.get().resource()
-        guard resource.methods.contains(request.method) else {
-            let allowed = resource.methods.map(\.rawValue).joined(separator: ", ")
-            var problem = Problem(.methodNotAllowed, "\(request.method.rawValue) is not supported here; use \(allowed)")
-            problem.headers[.allow] = allowed
-            throw problem
-        }
-        try target.get().checkParameters(resource.parameters(request.method))
+    ) throws(Problem) -> (Route, HTTPCall) {
+        let route = try match.route.get()
+        try target.checkParameters(route.query)
         if [.post, .put, .patch].contains(request.method) { try checkContent(request) }
-        let asked = try target.get().number("wait", HTTPConfiguration.waitRange)
-        var seconds = asked ?? 0
-        if case .gateway(.run) = resource {
-            seconds = min(asked ?? .max, request.headers[.gatewayWait].flatMap { Int($0) } ?? 0)
-        }
-        return Call(
-            method: request.method, resource: resource, target: try target.get(), headers: request.headers,
-            traceparent: traceparent,
+        let seconds = try target.number("wait", HTTPConfiguration.waitRange) ?? 0
+        let call = HTTPCall(
+            method: request.method, target: target, headers: request.headers, traceparent: traceparent,
             wait: seconds > 0 ? min(.seconds(seconds), configuration.waitMax) : nil, accessToken: accessToken,
-            eventLoop: context.channel.eventLoop)
+            channel: context.channel, pattern: match.pattern)
+        return (route, call)
     }
 
     private func authorize(_ request: Request) throws(Problem) {
@@ -248,11 +195,13 @@ final class Responder: HTTPResponder {
     // MARK: The body
 
     private func answer(
-        _ call: Call, _ request: Request, _ body: RequestBody, _ isBodyRead: inout Bool
+        _ call: HTTPCall, _ route: Route, _ group: RouteGroup, _ request: Request, _ body: RequestBody,
+        _ isBodyRead: inout Bool
     ) async throws -> Response {
-        let bytes = request.hasBody ? try await read(call, request, body) : []
+        var call = call
+        if request.hasBody { call.body = try await read(body, of: call, route, group) }
         isBodyRead = true
-        return try await explaining(request) { try await api.answer(call, bytes) }
+        return try await explaining(request) { try await route.answer(call) }
     }
 
     /// Turns every error into a ``Problem``.
@@ -273,12 +222,17 @@ final class Responder: HTTPResponder {
         }
     }
 
-    private func read(_ call: Call, _ request: Request, _ body: RequestBody) async throws -> [UInt8] {
-        let (limit, tooLarge) = bodyLimit(call)
-        let declared = request.headers[.contentLength].flatMap { Int($0) }
+    private func read(_ body: RequestBody, of call: HTTPCall, _ route: Route, _ group: RouteGroup) async throws
+        -> [UInt8]
+    {
+        let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send fewer jobs at a time")
+        let rule = route.bodyLimit ?? group.bodyLimit ?? (call.method == .post ? usual : .small())
+        let limit = rule.bytes
+        let tooLarge = Problem.tooLarge("a request can have at most \(limit) bytes\(rule.advice)")
+        let declared = call.headers[.contentLength].flatMap { Int($0) }
         guard declared ?? 0 <= limit else { throw tooLarge }
-        // Large requests that stall must not keep workers from renewing and completing. `http.connections` bounds the small ones.
-        let isSmall = (call.accessToken != nil || call.target.isRegistry) && declared ?? limit <= Self.smallBodyBytesMax
+        // Large requests that stall must not hold up heartbeats. `http.connections` bounds the small ones.
+        let isSmall = (call.accessToken != nil || group.hasHeartbeats) && declared ?? limit <= BodyLimit.small().bytes
         let share = isSmall ? 0 : declared ?? limit
         try budget.take(share)
         defer { budget.giveBack(share) }
@@ -309,22 +263,6 @@ final class Responder: HTTPResponder {
         return bytes
     }
 
-    /// The limit for renewals and instances, and for requests that should not have a body.
-    private static let smallBodyBytesMax = 64 << 10
-
-    /// The most bytes for the body of this call, and the answer to more.
-    private func bodyLimit(_ call: Call) -> (Int, Problem) {
-        let (limit, advice) =
-            switch call.resource {
-            case .memory:
-                (min(MemoryRequest.bodyBytesMax, configuration.bodyBytesMax), "; split the text into single facts")
-            case .pull(.worker(_, .renew)): (Self.smallBodyBytesMax, "; send fewer jobs at a time")
-            case _ where call.method != .post: (Self.smallBodyBytesMax, "; send a shorter body")
-            default: (configuration.bodyBytesMax, " (http.body_bytes); send fewer jobs at a time")
-            }
-        return (limit, .tooLarge("a request can have at most \(limit) bytes\(advice)"))
-    }
-
     /// Closes the connection, because a part of the body was not read. First, the rest is read and discarded for a while. If the
     /// connection were closed at once, the client might not get the response.
     private func closeSoon(_ response: inout Response, _ channel: any Channel) {
@@ -338,7 +276,7 @@ final class Responder: HTTPResponder {
 }
 
 extension Request {
-    fileprivate var hasBody: Bool {
+    package var hasBody: Bool {
         headers[.transferEncoding] != nil || (headers[.contentLength].map { $0 != "0" } ?? false)
     }
 }

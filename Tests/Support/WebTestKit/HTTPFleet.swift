@@ -1,4 +1,7 @@
+import AllFeatures
 import CurlClient
+import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -167,8 +170,9 @@ package enum RawHTTP {
 
 /// The HTTP API in this process, with limits for the test.
 package enum HTTPInProcess {
+    /// - Parameter parts: nil for those of all features.
     package static func use(
-        _ place: Isolated, configure: (inout HTTPConfiguration) -> Void = { _ in },
+        _ place: Isolated, parts: [any WebPart]? = nil, configure: (inout HTTPConfiguration) -> Void = { _ in },
         isolation: isolated (any Actor)? = #isolation, _ body: (HTTPAddress) async throws -> Void
     ) async throws {
         var configuration = HTTPConfiguration(
@@ -178,7 +182,10 @@ package enum HTTPInProcess {
         configuration.backendTimeout = testTimeout
         configure(&configuration)
         let address = ObservedValue<HTTPAddress?>(nil)
-        let service = HTTPService(configuration, logger: testLogger) { bound in address.update { $0 = bound } }
+        let service = try HTTPService(
+            configuration, settings: Features.standard.load([:]), logger: testLogger,
+            parts: parts?.map { part in { _ in part } } ?? Features.standard.webParts
+        ) { bound in address.update { $0 = bound } }
         var logger = testLogger
         logger.logLevel = .critical
         let group = ServiceGroup(

@@ -1,10 +1,10 @@
 import FleetHost
 import FleetModel
 import FleetStore
-import FleetWeb
 import Foundation
 import Logging
 import NetworkClient
+import PullWorkersFeature
 
 /// The pull worker behind `gaia mcp`. It has at most one task, and follows the rules in docs/pull-workers.md for the model.
 ///

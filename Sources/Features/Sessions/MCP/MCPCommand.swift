@@ -4,10 +4,10 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
-import FleetWeb
 import Foundation
 import GAIAFleetMonitoring
 import Logging
+import PullWorkersFeature
 import ServiceLifecycle
 
 /// `gaia mcp`

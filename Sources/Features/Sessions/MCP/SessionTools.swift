@@ -1,8 +1,8 @@
 import CurlClient
 import FleetHost
 import FleetModel
-import FleetWeb
 import NetworkClient
+import PullWorkersFeature
 
 /// The tools for tasks, as the model sees them.
 extension CodingSession {

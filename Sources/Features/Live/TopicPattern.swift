@@ -1,3 +1,5 @@
+import FleetWeb
+
 /// Selects topics, like a binding of a topic exchange. Words are separated by dots. `*` matches one word. `#` matches any number of
 /// words, and can only be the last.
 ///

@@ -1,3 +1,4 @@
+import FleetWeb
 import HTTPTypes
 import HummingbirdCore
 import Logging

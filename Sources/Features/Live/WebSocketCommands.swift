@@ -1,4 +1,5 @@
 import FleetModel
+import FleetWeb
 import NIOCore
 import NIOWebSocket
 

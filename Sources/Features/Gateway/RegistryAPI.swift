@@ -2,6 +2,7 @@ import AddressPolicy
 import Digests
 import FleetModel
 import FleetStore
+import FleetWeb
 import HTTPTypes
 import Hummingbird
 import Synchronization
@@ -33,8 +34,8 @@ final class RegistryAPI: Sendable {
     private static let ttlRange = 1_000...300_000
     private static let ttlDefault = 15_000
 
-    init(store: FleetStore, configuration: HTTPConfiguration) {
-        (self.store, settings, watchersMax) = (store, configuration.registry, configuration.waitsMax)
+    init(store: FleetStore, settings: RegistrySettings, watchersMax: Int) {
+        (self.store, self.settings, self.watchersMax) = (store, settings, watchersMax)
         documents = CachedRead {
             let services = try await retryingOnce { try await store.services() }
             let texts = services.map(Self.text)
@@ -46,13 +47,37 @@ final class RegistryAPI: Sendable {
         }
     }
 
+    var routes: RouteGroup {
+        RouteGroup(
+            "/v1/services", credential: .either, hasHeartbeats: true,
+            [
+                Route(.get, query: ["wait"]) { try await self.show(nil, $0) },
+                Route(.get, "{service}", query: ["wait"]) { try await self.show(Self.service($0), $0) },
+                Route(.put, "{service}/{instance}") { try await self.put(Self.service($0), Self.name($0), $0) },
+                Route(.delete, "{service}/{instance}") { try await self.remove(Self.service($0), Self.name($0), $0) },
+            ])
+    }
+
+    private static func service(_ call: HTTPCall) throws(Problem) -> String {
+        let service = call.parameter("service")
+        guard ServiceInstance.isService(service) else { throw .badRequest(ServiceInstance.serviceRule) }
+        return service
+    }
+
+    private static func name(_ call: HTTPCall) throws(Problem) -> String {
+        let name = call.parameter("instance")
+        guard ServiceInstance.isName(name) else { throw .badRequest(ServiceInstance.nameRule) }
+        return name
+    }
+
     // MARK: Writing
 
-    func put(_ service: String, _ name: String, _ call: Call, _ body: [UInt8]) async throws -> Response {
+    private func put(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
         try checkAccess(to: service, call)
         do {
             let fields = try DocumentFields(
-                RawJSON(body), of: "an instance", known: ["address", "port", "weight", "state", "metadata", "ttl_ms"])
+                RawJSON(call.body), of: "an instance",
+                known: ["address", "port", "weight", "state", "metadata", "ttl_ms"])
             let ttl = try fields.integer("ttl_ms", Self.ttlRange) ?? Self.ttlDefault
             let instance = try instance(service, name, fields)
             let isStored = try await retryingOnce {
@@ -97,13 +122,13 @@ final class RegistryAPI: Sendable {
         return instance
     }
 
-    func remove(_ service: String, _ name: String, _ call: Call) async throws -> Response {
+    private func remove(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
         try checkAccess(to: service, call)
         _ = try await retryingOnce { try await store.removeInstance(service: service, name: name) }
         return Response(status: .noContent)
     }
 
-    private func checkAccess(to service: String, _ call: Call) throws(Problem) {
+    private func checkAccess(to service: String, _ call: HTTPCall) throws(Problem) {
         if service.hasPrefix(ServiceInstance.reservedPrefix) {
             throw Problem(.forbidden, "names that begin with gaia- are for the fleet's own processes; choose another")
         }
@@ -117,7 +142,7 @@ final class RegistryAPI: Sendable {
     // MARK: Reading
 
     /// - Parameter service: nil for all.
-    func show(_ service: String?, _ call: Call) async throws -> Response {
+    private func show(_ service: String?, _ call: HTTPCall) async throws -> Response {
         if call.accessToken?.services.isEmpty == true {
             throw Problem(
                 .forbidden, "this token is for pull workers; use one from: gaia token add NAME --service NAME")

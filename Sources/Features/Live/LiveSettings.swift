@@ -1,4 +1,7 @@
+import FleetConfiguration
 import FleetModel
+import FleetWeb
+import GAIAFleetMonitoring
 
 /// The settings `live.…`.
 package struct LiveSettings: SettingGroup {
@@ -36,4 +39,17 @@ package struct LiveSettings: SettingGroup {
             "live.memory_bytes", \.memoryBytes, 1_024...1_073_741_824,
             "The memory for recent events. Older ones are read from the broker when a client needs them."),
     ]
+}
+
+extension FleetConfiguration {
+    /// Signs with `live.key`; nil if it is not set.
+    func liveSigner() throws -> TokenSigner? {
+        let live = try settings(LiveSettings.self)
+        guard let key = try secret("live", live.key, live.keyFile, named: "key") else { return nil }
+        // RFC 7518, section 3.2. Every client has a token, against which it could try keys.
+        guard key.utf8.count >= 32 else {
+            throw ConfigurationError("live.key", "it needs at least 32 characters; try: openssl rand -hex 32")
+        }
+        return TokenSigner(key: Array(key.utf8))
+    }
 }

@@ -1,6 +1,6 @@
-import Digests
 import FleetModel
 import FleetStore
+import FleetWeb
 
 /// The settings `pull.…`.
 package struct PullSettings: SettingGroup {
@@ -28,14 +28,4 @@ package struct PullSettings: SettingGroup {
         .text(
             "pull.token_file", \.tokenFile, example: "/run/secrets/gaia-pull-token", "A file that contains that token."),
     ]
-}
-
-/// The secret of an access token. The ledger stores only its hash.
-package enum AccessSecret {
-    /// 256 random bits. The prefix lets secret scanners recognise it.
-    package static func random(prefix: String = "gaia_") -> String {
-        prefix + Digest.hexadecimal((0..<32).map { _ in UInt8.random(in: 0...255) })
-    }
-
-    package static func hash(_ secret: String) -> String { Digest.sha256(secret) }
 }

@@ -1,5 +1,4 @@
 import AMQPClient
-import FleetBroker
 import FleetModel
 import NIOCore
 
@@ -11,7 +10,7 @@ struct LiveEvent: Sendable {
     let json: ByteBuffer
 
     /// Markers go directly to the stream, so its name is their routing key.
-    static let markerTopic = FleetBroker.liveStream
+    static let markerTopic = LiveStream.name
     /// The header with the user who published an event over a WebSocket.
     static let userHeader = "gaia-user"
 

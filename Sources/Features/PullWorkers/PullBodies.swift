@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import FleetWeb
 
 /// The last part of `/v1/workers/ID/VERB`.
 package enum PullVerb: String, Sendable, CaseIterable {
@@ -40,20 +41,6 @@ package enum PullLimit {
 
 /// Reads the bodies of the pull protocol.
 extension DocumentFields {
-    /// A member that is null counts as absent.
-    init(_ json: RawJSON, of what: String, known: [String]) throws {
-        try self.init(json.text[...].utf8, of: what, known: known, otherwise: "\(what) must be a JSON object")
-        removeNulls()
-    }
-
-    /// Reads a member that must be present.
-    func required<Value>(_ member: String, _ read: (String) throws -> Value?) throws -> Value {
-        guard let value = try read(member) else { throw InvalidJobDocument("'\(member)' is missing") }
-        return value
-    }
-
-    func json(_ member: String) -> RawJSON? { self[member].map { RawJSON(unchecked: String(Substring($0))) } }
-
     func name(_ member: String) throws -> String? { try json(member).map { try Self.name($0, member) } }
 
     private static func name(_ json: RawJSON, _ member: String) throws -> String {

@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import FleetWeb
 import Logging
 import Synchronization
 
@@ -53,7 +54,7 @@ final class WaitingClaims: Sendable {
     /// Waits until a claim succeeds.
     ///
     /// - Returns: nil if the time is over, the client has disconnected or claimed again, or this process stops.
-    func wait(_ request: PullRequest, atMost time: Duration, _ call: Call) async throws -> PullAnswer? {
+    func wait(_ request: PullRequest, atMost time: Duration, _ call: HTTPCall) async throws -> PullAnswer? {
         let (answers, continuation) = AsyncThrowingStream.makeStream(of: PullAnswer.self)
         guard let number = try add(Waiter(request: request, answer: continuation)) else { return nil }
         defer { end(number) }

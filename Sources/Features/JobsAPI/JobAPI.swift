@@ -1,72 +1,101 @@
+import AMQPClient
+import FleetBroker
 import FleetDispatcher
 import FleetModel
 import FleetStore
+import FleetWeb
 import HTTPTypes
 import Hummingbird
 import Logging
-import PostgresClient
 
-/// Performs the requests of the HTTP interface.
-final class JobAPI: Sendable {
+/// Performs the requests to `/v1/jobs` and `/v1/schedules`.
+///
+/// Waiting does not poll. When a job ends, its worker sends the result to the reply queue of this process. If the job was
+/// enqueued here, the queue is in its `reply_to`. Otherwise the waiting request adds a row to `gaia.waiter`, which the worker
+/// reads. The result only wakes the request, which then answers from the ledger.
+///
+/// Results can be lost with the connection to the broker. So all waiting requests read the ledger when the connection is back.
+package final class JobAPI: WebPart {
     let store: FleetStore
-    let enqueuer: Enqueuer
-    let waits: WaitRegistry
-    let live: LiveHub
-    let pull: PullAPI
-    let registry: RegistryAPI
-    let memory: (any MemoryService)?
-    let status: CachedRead<[UInt8]>
-    /// The queue for the results of jobs that requests of this process wait for.
-    let replyQueue: String
-    let description: [UInt8]
-    let logger: Logger
-
-    init(
-        store: FleetStore, enqueuer: Enqueuer, waits: WaitRegistry, live: LiveHub, pull: PullAPI, replyQueue: String,
-        registry: RegistryAPI, memory: (any MemoryService)?, description: [UInt8], logger: Logger
-    ) {
-        (self.store, self.enqueuer, self.waits, self.live) = (store, enqueuer, waits, live)
-        (self.pull, self.replyQueue, self.description, self.logger) = (pull, replyQueue, description, logger)
-        (self.registry, self.memory) = (registry, memory)
-        status = CachedRead { try await Self.readStatus(store) }
-    }
+    private let enqueuer: Enqueuer
+    private let waits: WaitRegistry
+    private let replies: ReplyQueue
+    private let backendTimeout: Duration
+    private let logger: Logger
 
     /// The producer that is stored with the jobs.
-    static let producer = "gaia http"
+    private static let producer = "gaia http"
+    /// The maximum number of jobs in one request.
+    private static let jobsMax = 1_000
 
-    func answer(_ call: Call, _ body: [UInt8]) async throws -> Response {
-        switch (call.resource, call.method) {
-        case (.health, _): return .json(.ok, Array(#"{"status":"ok"}"#.utf8))
-        case (.description, _): return .json(.ok, description)
-        case (.liveModule, _): return .json(.ok, Array(EmbeddedText.gaia_live_js.utf8), type: "text/javascript")
-        case (.webSocket, _): throw Problem(.upgradeRequired, WebSocketChannel.advice)
-        case (.events, _): return try await live.publish(body, call.target)
-        case (.connections, _): return try await live.connections(call.target)
-        case (.jobs, _): return try await enqueue(call, body)
-        case (.job(let identity), .delete): return try await cancel(identity, call)
-        case (.job(let identity), _): return try await show(identity, call)
-        case (.schedules, _): return try await schedules(call)
-        case (.schedule(let name), .delete): return try await removeSchedule(name)
-        case (.schedule(let name), _): return try await showSchedule(name)
-        case (.scheduleRun(let name), _): return try await runSchedule(name, body)
-        case (.services(let service), _): return try await registry.show(service, call)
-        case (.instance(let service, let name), .put): return try await registry.put(service, name, call, body)
-        case (.instance(let service, let name), _): return try await registry.remove(service, name, call)
-        case (.gateway(let resource), _): return try await answer(resource, call, body)
-        case (.memory(let resource), _):
-            guard let memory else { throw Problem(.notFound, "this server has no memories; use gaia web") }
-            return try await memory.respond(to: resource, call, body)
-        case (.pull(let resource), _):
-            guard let token = call.accessToken else { preconditionFailure("the responder checks the access token") }
-            return try await pull.answer(resource, call, token, body)
+    init(_ context: WebContext) {
+        let configuration = context.configuration
+        (store, enqueuer, logger) = (context.store, context.enqueuer, context.logger)
+        backendTimeout = configuration.backendTimeout
+        var amqp = configuration.amqp
+        amqp.retriesFirstLogin = true
+        amqp.connectionName = "\(configuration.name) http waiting"
+        let waits = WaitRegistry(limit: configuration.waitsMax)
+        self.waits = waits
+        replies = ReplyQueue(amqp, prefix: FleetBroker.waitPrefix, logger: logger, onEvent: { waits.noteLink($0) })
+    }
+
+    /// The queue for the results of jobs that requests of this process wait for.
+    package var replyQueue: String { replies.name }
+
+    package var openAPI: String? { EmbeddedText.openapi_json }
+
+    package var routes: [RouteGroup] {
+        let slashInKey = "the path of a job is /v1/jobs/SUBSYSTEM/KEY; write a '/' in its key as %2F"
+        let jobs = RouteGroup(
+            "/v1/jobs", credential: .httpToken, notFound: { $0.count > 2 ? slashInKey : nil },
+            [
+                Route(.post, query: ["wait"]) { try await self.enqueue($0) },
+                Route(.get, "{subsystem}/{key}", query: ["wait"]) { try await self.show(Self.identity($0), $0) },
+                Route(.delete, "{subsystem}/{key}", query: ["reason"]) { try await self.cancel(Self.identity($0), $0) },
+            ])
+        return [jobs, scheduleRoutes]
+    }
+
+    private static func identity(_ call: HTTPCall) throws(Problem) -> JobIdentity {
+        let (subsystem, key) = (call.parameter("subsystem"), call.parameter("key"))
+        guard JobType.isSubsystem(subsystem) else {
+            throw .badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
+        }
+        if let flaw = Job.flaw(inKey: key) { throw .badRequest(flaw) }
+        return JobIdentity(subsystem: subsystem, key: key)
+    }
+
+    // MARK: Start and shutdown
+
+    package func run() async throws {
+        try await withThrowingDiscardingTaskGroup { group in
+            group.addTask { try await self.replies.consumer.run() }
+            group.addTask {
+                for await batch in self.replies.consumer.deliveries {
+                    for delivery in batch { self.waits.arrived(delivery) }
+                    self.replies.consumer.acknowledge(batch.map(\.tag))
+                }
+            }
         }
     }
 
+    /// Connects to the broker first, so that the first requests can wait for jobs. If it is unreachable, starts without it.
+    package func awaitStart() async {
+        if await !waits.awaitLink(within: backendTimeout) {
+            logger.warning("http: requests with 'wait' are refused until the broker is reachable")
+        }
+    }
+
+    package func beginShutdown() { waits.endAll() }
+
+    package func finish() async { await replies.consumer.close() }
+
     // MARK: Enqueue
 
-    private func enqueue(_ call: Call, _ body: [UInt8]) async throws -> Response {
+    private func enqueue(_ call: HTTPCall) async throws -> Response {
         let text: String
-        do { text = try RawJSON(body).text } catch {
+        do { text = try RawJSON(call.body).text } catch {
             throw Problem.badRequest(error.description)
         }
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
@@ -83,18 +112,18 @@ final class JobAPI: Sendable {
         return try await enqueueAndWait(document, limit, call)
     }
 
-    func one(_ document: JobDocument, _ call: Call, newTo queue: String?) async -> EnqueueResult {
+    package func one(_ document: JobDocument, _ call: HTTPCall, newTo queue: String?) async -> EnqueueResult {
         await enqueuer.enqueue(
             [.success(document)], producer: Self.producer, traceparent: call.traceparent,
             repeats: .answered(newTo: queue))[0]
     }
 
-    private func many(_ text: String, _ call: Call) async throws -> Response {
+    private func many(_ text: String, _ call: HTTPCall) async throws -> Response {
         guard call.wait == nil else {
             throw Problem.badRequest("'wait' works only with one job; remove it, and use GET to wait for each job")
         }
         let request: EnqueueRequest
-        do { request = try EnqueueRequest(compact: text[...].utf8, atMost: HTTPConfiguration.jobsMax) } catch {
+        do { request = try EnqueueRequest(compact: text[...].utf8, atMost: Self.jobsMax) } catch {
             throw Problem(.unprocessableContent, error.description)
         }
         let lines = await enqueuer.enqueue(
@@ -103,7 +132,7 @@ final class JobAPI: Sendable {
         let isOut = !lines.isEmpty && lines.allSatisfy { $0.status == .failed || $0.status == .unknown }
         if isOut {
             var problem = Problem.unavailable(Self.again)
-            problem.jobs = jobs
+            problem.documents = [("jobs", jobs)]
             throw problem
         }
         return .json(
@@ -147,7 +176,7 @@ final class JobAPI: Sendable {
 
     // MARK: Wait
 
-    private func enqueueAndWait(_ document: JobDocument, _ limit: Duration, _ call: Call) async throws -> Response {
+    private func enqueueAndWait(_ document: JobDocument, _ limit: Duration, _ call: HTTPCall) async throws -> Response {
         try await waiting(for: document.job.identity, call) { wait in
             if document.job.replyTo != nil {
                 // The result goes to the client's reply_to. Register this process too, before the job can end.
@@ -171,15 +200,15 @@ final class JobAPI: Sendable {
         }
     }
 
-    private func showAndWait(_ identity: JobIdentity, _ limit: Duration, _ call: Call) async throws -> Response {
+    private func showAndWait(_ identity: JobIdentity, _ limit: Duration, _ call: HTTPCall) async throws -> Response {
         try await waiting(for: identity, call) { wait in
             _ = try await end(of: wait, within: limit, isSubscribed: false, nil)
             return try await present(identity)
         }
     }
 
-    func waiting(
-        for identity: JobIdentity, _ call: Call, _ body: (WaitRegistry.Wait) async throws -> Response
+    package func waiting(
+        for identity: JobIdentity, _ call: HTTPCall, _ body: (WaitRegistry.Wait) async throws -> Response
     ) async throws -> Response {
         let wait = try waits.begin(identity)
         call.disconnect.whenHappened { wait.finish() }
@@ -212,7 +241,7 @@ final class JobAPI: Sendable {
     ///   - isSubscribed: whether the end of the job already wakes this request. If not, this method subscribes to it.
     ///   - document: the job that the client sent. A refusal may concern another job with the same key.
     /// - Returns: why a worker refused the job, if it did.
-    func end(
+    package func end(
         of wait: WaitRegistry.Wait, within limit: Duration, isSubscribed: Bool, _ document: JobDocument?
     ) async throws -> WaitRegistry.Refusal? {
         try await withThrowingTaskGroup(of: Void.self) { group in
@@ -240,7 +269,7 @@ final class JobAPI: Sendable {
 
     // MARK: Show
 
-    private func show(_ identity: JobIdentity, _ call: Call) async throws -> Response {
+    private func show(_ identity: JobIdentity, _ call: HTTPCall) async throws -> Response {
         guard let limit = call.wait else { return try await present(identity) }
         return try await showAndWait(identity, limit, call)
     }
@@ -255,7 +284,7 @@ final class JobAPI: Sendable {
         return .json(.ok, record.document)
     }
 
-    func record(_ identity: JobIdentity) async throws -> JobRecord? {
+    package func record(_ identity: JobIdentity) async throws -> JobRecord? {
         try await retryingOnce { try await store.job(identity.key, subsystem: identity.subsystem) }.first
     }
 
@@ -264,7 +293,7 @@ final class JobAPI: Sendable {
     /// The ledger stores at most this many characters.
     private static let reasonMax = 500
 
-    private func cancel(_ identity: JobIdentity, _ call: Call) async throws -> Response {
+    private func cancel(_ identity: JobIdentity, _ call: HTTPCall) async throws -> Response {
         let reason = call.target.text("reason") ?? "cancelled over HTTP"
         guard reason.unicodeScalars.count <= Self.reasonMax, !reason.utf8.contains(0) else {
             throw Problem.badRequest("a reason can have at most \(Self.reasonMax) characters, and no NUL")
@@ -283,32 +312,6 @@ final class JobAPI: Sendable {
             var problem = Problem(.conflict, "the job has already ended; GET this path shows its result")
             problem.members = [("key", identity.key), ("outcome", answer.rawValue)]
             throw problem
-        }
-    }
-}
-
-/// Repeats a statement once if its connection was lost. All statements of the HTTP interface can be repeated safely. The pool itself
-/// waits for a connection.
-func retryingOnce<Value: Sendable>(_ body: () async throws -> Value) async throws -> Value {
-    do {
-        return try await body()
-    } catch let error as PostgresError where error.kind == .connectionLost || error.kind == .outcomeUnknown {
-        return try await body()
-    }
-}
-
-extension HTTPResponse.Status {
-    /// 207, from WebDAV: the response has several results.
-    static var multiStatus: Self { .init(code: 207, reasonPhrase: "Multi-Status") }
-}
-
-extension PostgresError {
-    /// Whether the server or the connection failed, and not the statement.
-    var isOutage: Bool {
-        switch kind {
-        case .connectionLost, .outcomeUnknown, .unavailable, .acquireTimeout, .timeout, .closed, .cancelled: true
-        case .server: isTransient
-        case .decoding, .invalidConfiguration: false
         }
     }
 }

@@ -2,47 +2,66 @@ import Digests
 import FleetDispatcher
 import FleetModel
 import FleetStore
+import FleetWeb
 import FoundationEssentials
 import HTTPTypes
 import Hummingbird
+import JobsAPIFeature
+import Logging
 
-/// What a gateway requests for its clients. They are not trusted: they see only their own jobs, and no address or worker.
-enum GatewayResource: Sendable, Equatable {
-    case run(JobType)
-    /// With the key that the client knows.
-    case job(subsystem: String, key: String)
-    case status
+/// The registry, and what a gateway requests for its clients. They are not trusted: they see only their own jobs, and no address
+/// or worker.
+package final class GatewayAPI: WebPart {
+    /// For all routes under `/gateway`.
+    package let credential: Credential
+    private let registry: RegistryAPI
+    /// Nil if there is no API for jobs. Then clients cannot run any.
+    private let jobs: JobAPI?
+    private let status: CachedRead<[UInt8]>
+    private let waitMax: Duration
+    private let logger: Logger
 
-    /// - Parameter segments: of the path after `/gateway`.
-    init(_ segments: [String]) throws(Problem) {
-        switch (segments.first, segments.count) {
-        case ("status", 1): self = .status
-        case ("jobs", 3) where JobType.isSubsystem(segments[1]): self = .job(subsystem: segments[1], key: segments[2])
-        case ("run", 2):
-            do { self = .run(try JobType(validating: segments[1])) } catch {
-                throw Problem(.notFound, error.description)
+    init(_ context: WebContext, _ settings: RegistrySettings) throws {
+        // It is in HAProxy's files, so it works only for `/gateway/…` and does not reveal `http.token`.
+        let token = try BearerToken(context.configuration.token.signer.mac("gateway"))
+        credential = .custom { request, _ in
+            guard token.verdict(on: request.headers) == .valid else {
+                throw Problem.unauthorized(
+                    "only gaia gateway can use this path; it needs the same http.token as gaia web")
             }
-        default: throw Problem(.notFound, "this path does not exist; check the job's type or its Location")
         }
+        registry = RegistryAPI(store: context.store, settings: settings, watchersMax: context.configuration.waitsMax)
+        status = CachedRead { [store = context.store] in try await Self.readStatus(store) }
+        (jobs, waitMax, logger) = (context.part(JobAPI.self), context.configuration.waitMax, context.logger)
     }
+
+    package var openAPI: String? { EmbeddedText.openapi_json }
+
+    package var routes: [RouteGroup] {
+        var routes = [Route(.get, "status") { _ in .json(.ok, try await self.status.value()) }]
+        if let jobs {
+            routes += [
+                Route(.post, "run/{type}", query: ["wait"]) { try await self.run($0, jobs) },
+                Route(.get, "jobs/{subsystem}/{key}", query: ["wait"]) { try await self.show($0, jobs) },
+            ]
+        }
+        // A gateway needs its connection for the next request.
+        let forClients = RouteGroup(
+            "/gateway", credential: credential, keepsConnections: true, notFound: { _ in Self.pathAdvice }, routes)
+        return [registry.routes, forClients]
+    }
+
+    private static let pathAdvice = "this path does not exist; check the job's type or its Location"
+
+    package var notifications: [String: AsyncSignal] { [FleetStore.gatewayChannel: registry.changed] }
+    package func run() async throws { try await registry.run() }
+    package func beginShutdown() { registry.close() }
 }
 
 // These are valid names, so they cannot be nil.
 extension HTTPField.Name {
-    static let gatewayWait = Self("X-Gaia-Wait")!
-    static let principal = Self("X-Gaia-Principal")!
+    fileprivate static let gatewayWait = Self("X-Gaia-Wait")!
     fileprivate static let idempotencyKey = Self("Idempotency-Key")!
-}
-
-extension Call {
-    /// The client for which a gateway sends this request.
-    func principal() throws(Problem) -> String {
-        let principals = headers[values: .principal]
-        guard principals.count == 1, !principals[0].isEmpty, Job.flaw(inShortText: principals[0]) == nil else {
-            throw Problem(.forbidden, "this request needs a principal; send a key, or a token with a short claim 'sub'")
-        }
-        return principals[0]
-    }
 }
 
 /// A job of a principal.
@@ -53,7 +72,7 @@ private struct ClientJob {
 
     private static let keyBytesMax = 128
 
-    init(subsystem: String, key: String, _ call: Call) throws {
+    init(subsystem: String, key: String, _ call: HTTPCall) throws {
         (principal, self.key) = (try call.principal(), key)
         // It must pass through proxies unchanged, as a segment of a path.
         guard key.utf8.count <= Self.keyBytesMax, key.allSatisfy(ServiceInstance.isInName),
@@ -82,47 +101,53 @@ private struct ClientJob {
     }
 }
 
-extension JobAPI {
-    func answer(_ resource: GatewayResource, _ call: Call, _ body: [UInt8]) async throws -> Response {
-        switch resource {
-        case .status: return .json(.ok, try await status.value())
-        case .run(let type): return try await run(type, call, body)
-        case .job(let subsystem, let key):
-            let job = try ClientJob(subsystem: subsystem, key: key, call)
-            guard let known = try await record(job.identity) else {
-                throw Problem(.notFound, "you have no job with this key; use the Location from the response 202")
-            }
-            guard let limit = call.wait else { return try job.response(known) }
-            return try await waiting(for: job.identity, call) { wait in
-                _ = try await end(of: wait, within: limit, isSubscribed: false, nil)
-                return try job.response(await record(job.identity))
-            }
+extension GatewayAPI {
+    private func show(_ call: HTTPCall, _ jobs: JobAPI) async throws -> Response {
+        guard JobType.isSubsystem(call.parameter("subsystem")) else { throw Problem(.notFound, Self.pathAdvice) }
+        let job = try ClientJob(subsystem: call.parameter("subsystem"), key: call.parameter("key"), call)
+        guard let known = try await jobs.record(job.identity) else {
+            throw Problem(.notFound, "you have no job with this key; use the Location from the response 202")
+        }
+        guard let limit = call.wait else { return try job.response(known) }
+        return try await jobs.waiting(for: job.identity, call) { wait in
+            _ = try await jobs.end(of: wait, within: limit, isSubscribed: false, nil)
+            return try job.response(await jobs.record(job.identity))
         }
     }
 
-    private func run(_ type: JobType, _ call: Call, _ body: [UInt8]) async throws -> Response {
+    private func run(_ call: HTTPCall, _ jobs: JobAPI) async throws -> Response {
+        let type: JobType
+        do { type = try JobType(validating: call.parameter("type")) } catch {
+            throw Problem(.notFound, error.description)
+        }
+        // The gateway's route says how long to wait. The client can only shorten that.
+        let seconds = min(
+            try call.target.number("wait", HTTPConfiguration.waitRange) ?? .max,
+            call.headers[.gatewayWait].flatMap { Int($0) } ?? 0)
         // The header can be a quoted string (RFC 8941).
         let key = call.headers[.idempotencyKey]?.filter { $0 != "\"" } ?? UUID().uuidString.lowercased()
         let job = try ClientJob(subsystem: type.subsystem, key: key, call)
         let payload: String
-        do { payload = try RawJSON(body).text } catch { throw Problem.badRequest(error.description) }
+        do { payload = try RawJSON(call.body).text } catch { throw Problem.badRequest(error.description) }
         let document = JobDocument(
             job: Job(type: type, key: job.identity.key, payload: Array(payload.utf8), subject: job.principal),
             payload: payload, delay: nil)
         /// The ledger does not know a job that is only in a queue, so its Location would give 404. A delay stores it there.
         func stored() async throws -> JobRecord? {
             let delayed = JobDocument(job: document.job, payload: payload, delay: .milliseconds(1))
-            try check(await one(delayed, call, newTo: nil), job)
-            return try await record(job.identity)
+            try check(await jobs.one(delayed, call, newTo: nil), job)
+            return try await jobs.record(job.identity)
         }
-        guard let limit = call.wait else { return try job.response(await stored()) }
-        return try await waiting(for: job.identity, call) { wait in
-            let line = await one(document, call, newTo: replyQueue)
+        guard seconds > 0 else { return try job.response(await stored()) }
+        let limit = min(.seconds(seconds), waitMax)
+        return try await jobs.waiting(for: job.identity, call) { wait in
+            let line = await jobs.one(document, call, newTo: jobs.replyQueue)
             try check(line, job)
-            if let refusal = try await end(of: wait, within: limit, isSubscribed: line.status == .queued, document) {
+            if let refusal = try await jobs.end(of: wait, within: limit, isSubscribed: line.status == .queued, document)
+            {
                 throw refusal.reason == "conflict" ? Self.keyInUse : Problem(.unprocessableContent, refusal.message)
             }
-            if let record = try await record(job.identity) { return try job.response(record) }
+            if let record = try await jobs.record(job.identity) { return try job.response(record) }
             return try job.response(await stored())
         }
     }
@@ -146,7 +171,7 @@ extension JobAPI {
     }
 
     /// The answer to `GET /api/status`.
-    static func readStatus(_ store: FleetStore) async throws -> [UInt8] {
+    private static func readStatus(_ store: FleetStore) async throws -> [UInt8] {
         let (services, fleet) = try await retryingOnce { try await (store.services(), store.fleetState()) }
         var json = JSONWriter()
         json.beginObject()

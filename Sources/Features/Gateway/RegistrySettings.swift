@@ -1,5 +1,6 @@
 import AddressPolicy
 import FleetModel
+import FleetWeb
 import NIOCore
 
 /// The settings `registry.…`.

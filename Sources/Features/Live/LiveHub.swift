@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetModel
 import FleetObservability
+import FleetWeb
 import HTTPTypes
 import Hummingbird
 import Logging
@@ -17,7 +18,7 @@ import Synchronization
 ///
 /// No client has a queue. One that cannot take more events keeps only its offset, and later continues from the history. Resuming
 /// after a reconnect is the same thing.
-final class LiveHub: Sendable {
+package final class LiveHub: WebPart {
     /// An event from a WebSocket client.
     struct Publish: Sendable {
         let data: RawJSON
@@ -36,19 +37,21 @@ final class LiveHub: Sendable {
     let sentOverWebSocket = Atomic(0), sentAsEventStream = Atomic(0), acknowledged = Atomic(0), gaps = Atomic(0)
     let closes = Mutex<[LiveClose.Code: Int]>([:])
     private let configuration: HTTPConfiguration
+    private let signer: TokenSigner
     private let shards = EventLoopGroupProvider.singleton.eventLoopGroup.makeIterator().map(LiveShard.init)
     private let admission = Mutex(Admission())
     private let firstClient = AsyncSignal()
     /// Each connection adds at most one at a time, so that its events stay in order.
     private let publishes = AsyncStream.makeStream(of: Publish.self)
 
-    init(_ configuration: HTTPConfiguration, publisher: AMQPPublisher, logger: Logger) {
-        (self.configuration, settings) = (configuration, configuration.live)
-        stream = LiveStream(configuration, publisher: publisher, logger: logger)
+    init(_ context: WebContext) throws {
+        (configuration, settings) = (context.configuration, try context.settings.settings(LiveSettings.self))
+        signer = try context.settings.liveSigner() ?? configuration.token.signer
+        stream = LiveStream(configuration, settings, publisher: context.publisher, logger: context.logger)
     }
 
     /// Runs until the task is cancelled. A process that never has a client does not read the stream.
-    func run() async {
+    package func run() async {
         while await !firstClient.wait(atMost: .seconds(3_600)) { if Task.isCancelled { return } }
         let timers = shards.map { shard in
             shard.loop.scheduleRepeatedTask(initialDelay: .zero, delay: .milliseconds(250)) { _ in shard.tick() }
@@ -72,7 +75,7 @@ final class LiveHub: Sendable {
     func publish(_ publish: Publish) { publishes.continuation.yield(publish) }
 
     /// Tells all clients to come back, each after another time.
-    func close() {
+    package func beginShutdown() {
         let clients = admission.withLock { admission in
             admission.isClosed = true
             return admission.clients
@@ -84,8 +87,8 @@ final class LiveHub: Sendable {
         }
     }
 
-    /// Returns when the event loops have done what they were given before, such as ``close()``.
-    func settle() async { await onShards { _ in } }
+    /// Returns when the event loops have done what they were given before, such as ``beginShutdown()``.
+    package func finish() async { await onShards { _ in } }
 
     @discardableResult
     private func onShards<Value: Sendable>(_ body: @escaping @Sendable (LiveShard) -> Value) async -> [Value] {
@@ -106,7 +109,7 @@ final class LiveHub: Sendable {
         guard let token = BearerToken.presented(in: headers) ?? target.text("access_token") else {
             throw .unauthorized("the token is missing; send 'Authorization: Bearer TOKEN', or add ?access_token=TOKEN")
         }
-        return try configuration.signer.grant(of: token)
+        return try signer.grant(of: token)
     }
 
     /// Adds a client. Call it on the channel's event loop.
@@ -137,7 +140,7 @@ final class LiveHub: Sendable {
         try admission.withLock { state throws(LiveClose) in
             if state.isClosed { throw restart(among: state.clients) }
             if .now - state.second >= .seconds(1) { (state.second, state.accepted, state.refused) = (.now, 0, 0) }
-            // The other connections are kept for pull workers and the API.
+            // The other connections are kept for other requests.
             guard state.clients < max(1, configuration.connectionsMax * 3 / 4) else {
                 throw LiveClose(.busy, "too many clients; raise http.connections", retry: .random(in: 5_000...15_000))
             }
@@ -165,10 +168,38 @@ final class LiveHub: Sendable {
 
     // MARK: HTTP requests
 
+    package var openAPI: String? { EmbeddedText.openapi_json }
+
+    package var upgrade: Listener.Upgrade? { { WebSocketChannel(http: $0, hub: self) } }
+
+    package var routes: [RouteGroup] {
+        let client = Credential.custom { request, target in
+            guard !request.hasBody else { throw Problem.badRequest("send this request without a body") }
+            _ = try self.grant(request.headers, target)
+        }
+        let publish = Route(.post, query: ["topic"]) { try await self.publish($0.body, $0.target) }
+        let follow = Route(.get, query: ["topic", "after", "access_token"], answersHead: false) {
+            try self.eventStream($0)
+        }
+        let list = Route(.get, query: ["after", "limit", "user"]) { try await self.connections($0.target) }
+        let module = Route(.get) { _ in .json(.ok, Array(EmbeddedText.gaia_live_js.utf8), type: "text/javascript") }
+        // ``WebSocketChannel`` takes the handshakes, and checks their tokens.
+        let noHandshake = Route(.get, query: ["access_token"]) { _ in
+            throw Problem(.upgradeRequired, WebSocketChannel.advice)
+        }
+        return [
+            RouteGroup("/v1/events", credential: .httpToken, isCrossOrigin: true, [publish]),
+            RouteGroup("/v1/events", credential: client, isCrossOrigin: true, [follow]),
+            RouteGroup("/connections", credential: .httpToken, [list]),
+            RouteGroup("/gaia-live.js", credential: .anyone, isCrossOrigin: true, [module]),
+            RouteGroup("/ws", credential: .anyone, [noHandshake]),
+        ]
+    }
+
     /// `GET /v1/events`
-    func eventStream(_ request: Request, _ target: RequestTarget, on channel: any Channel) throws(Problem) -> Response {
-        let grant = try grant(request.headers, target)
-        try target.checkParameters(["topic", "after", "access_token"])
+    private func eventStream(_ call: HTTPCall) throws(Problem) -> Response {
+        let (target, channel) = (call.target, call.channel)
+        let grant = try grant(call.headers, target)
         let names = target.text("topic")?.split(separator: ",") ?? []
         guard (1...LiveSettings.subscriptionsMax).contains(names.count) else {
             throw .badRequest(
@@ -176,12 +207,11 @@ final class LiveHub: Sendable {
         }
         let patterns = try names.map { name throws(Problem) in try grant.readable(String(name)) }
         // EventSource repeats the URL when it reconnects, so the header is newer.
-        let position = request.headers.first { $0.name.canonicalName == "last-event-id" }?.value ?? target.text("after")
+        let position = call.headers.first { $0.name.canonicalName == "last-event-id" }?.value ?? target.text("after")
         let after = try position.map(LiveConnection.offset)
         // `no-transform` and the last header keep proxies from buffering the response.
         var headers: HTTPFields = [
             .contentType: "text/event-stream", .cacheControl: "no-store, no-transform", .connection: "close",
-            .accessControlAllowOrigin: "*",
         ]
         if let name = HTTPField.Name("x-accel-buffering") { headers[name] = "no" }
         let body = ResponseBody { _ in
@@ -195,7 +225,7 @@ final class LiveHub: Sendable {
     }
 
     /// `POST /v1/events`
-    func publish(_ body: [UInt8], _ target: RequestTarget) async throws(Problem) -> Response {
+    private func publish(_ body: [UInt8], _ target: RequestTarget) async throws(Problem) -> Response {
         guard let topic = target.text("topic") else { throw .badRequest("name a topic, such as ?topic=broadcast") }
         try LiveGrant.all.checkWritable(topic)
         let data: RawJSON
@@ -205,7 +235,7 @@ final class LiveHub: Sendable {
     }
 
     /// `GET /connections`
-    func connections(_ target: RequestTarget) async throws(Problem) -> Response {
+    private func connections(_ target: RequestTarget) async throws(Problem) -> Response {
         let (limit, after) = try (target.number("limit", 1...1_000) ?? 100, target.number("after", 0...Int.max) ?? 0)
         let user = target.text("user")
         let listed = await onShards { shard in
@@ -226,13 +256,17 @@ final class LiveHub: Sendable {
 
     // MARK: Health and metrics
 
-    var health: ComponentHealth {
-        var health = ComponentHealth(.pass)
-        if admission.withLock(\.lastID) > 0 { stream.link.describe(in: &health) }
-        return health
+    package var health: [HealthCheck] {
+        [
+            HealthCheck("live", isNeeded: false) {
+                var health = ComponentHealth(.pass)
+                if self.admission.withLock(\.lastID) > 0 { self.stream.link.describe(in: &health) }
+                return health
+            }
+        ]
     }
 
-    var samples: [MetricSample] {
+    package var samples: [MetricSample] {
         func counter(_ name: String, _ help: String, _ value: Int, _ labels: [(String, String)] = []) -> MetricSample {
             MetricSample("gaia_live_\(name)_total", .counter, help: help, labels, value: Double(value))
         }

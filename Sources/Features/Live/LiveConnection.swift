@@ -1,4 +1,5 @@
 import FleetModel
+import FleetWeb
 import NIOCore
 
 /// A client with its subscriptions and its place in the stream. Only the channel's event loop uses it.

@@ -1,18 +1,39 @@
 import FleetModel
 import FleetStore
+import FleetWeb
 import Foundation
 import HTTPTypes
 import Hummingbird
 
 /// The requests under `/v1/schedules`. A schedule is added like a job, with `POST /v1/jobs`.
 extension JobAPI {
+    var scheduleRoutes: RouteGroup {
+        RouteGroup(
+            "/v1/schedules", credential: .httpToken,
+            [
+                Route(.get, query: ["after", "limit"]) { try await self.schedules($0) },
+                Route(.get, "{name}") { try await self.showSchedule(Self.name($0)) },
+                Route(.delete, "{name}") { try await self.removeSchedule(Self.name($0)) },
+                Route(.post, "{name}/run") { try await self.runSchedule(Self.name($0), $0.body) },
+            ])
+    }
+
+    private static func name(_ call: HTTPCall) throws(Problem) -> String {
+        let name = call.parameter("name")
+        if let flaw = Job.flaw(inKey: name) { throw .badRequest(flaw) }
+        guard name.utf8.count <= CronSchedule.nameBytesMax else {
+            throw .badRequest("the name of a schedule can have at most \(CronSchedule.nameBytesMax) bytes")
+        }
+        return name
+    }
+
     private static var noSchedule: Problem {
         Problem(.notFound, "no schedule has this name; GET /v1/schedules lists them")
     }
 
     private static let pageRange = 1...100
 
-    func schedules(_ call: Call) async throws -> Response {
+    private func schedules(_ call: HTTPCall) async throws -> Response {
         let after = call.target.text("after") ?? ""
         guard !after.utf8.contains(0), after.unicodeScalars.count <= CronSchedule.nameBytesMax else {
             throw Problem.badRequest(
@@ -24,7 +45,7 @@ extension JobAPI {
             .ok, Array(#"{"schedules":[\#(records.map { Self.text($0) }.joined(separator: ","))]}"#.utf8))
     }
 
-    func showSchedule(_ name: String) async throws -> Response {
+    private func showSchedule(_ name: String) async throws -> Response {
         guard let record = try await retryingOnce({ try await store.schedule(named: name) }) else {
             throw Self.noSchedule
         }
@@ -87,7 +108,7 @@ extension JobAPI {
         }
     }
 
-    func runSchedule(_ name: String, _ body: [UInt8]) async throws -> Response {
+    private func runSchedule(_ name: String, _ body: [UInt8]) async throws -> Response {
         let (id, isForced) = try Self.runRequest(body)
         let answer = try await retryingOnce { try await store.runSchedule(name, id: id, ignoresOverlap: isForced) }
         guard let answer else { throw Self.noSchedule }
@@ -109,7 +130,7 @@ extension JobAPI {
         }
     }
 
-    func removeSchedule(_ name: String) async throws -> Response {
+    private func removeSchedule(_ name: String) async throws -> Response {
         guard try await retryingOnce({ try await store.removeSchedule(name) }) else { throw Self.noSchedule }
         var json = JSONWriter()
         json.beginObject()

@@ -1,6 +1,7 @@
 import CoreMetrics
 import FleetModel
 import FleetStore
+import FleetWeb
 import FleetWorker
 import Logging
 import ServiceLifecycle
@@ -12,6 +13,7 @@ import Synchronization
 /// and lost queues are handled by the same code for all jobs. When the pull subsystems change, the worker is replaced.
 final class OfferIntake: Sendable {
     private let configuration: HTTPConfiguration
+    private let workers: WorkerSettings
     private let store: FleetStore
     private let metrics: (any MetricsFactory)?
     private let logger: Logger
@@ -22,8 +24,12 @@ final class OfferIntake: Sendable {
     /// How often to read the list of pull subsystems.
     private static let interval: Duration = .milliseconds(500)
 
-    init(_ configuration: HTTPConfiguration, store: FleetStore, metrics: (any MetricsFactory)?, logger: Logger) {
+    init(
+        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, store: FleetStore,
+        metrics: (any MetricsFactory)?, logger: Logger
+    ) {
         (self.configuration, self.store, self.metrics, self.logger) = (configuration, store, metrics, logger)
+        self.workers = workers
     }
 
     /// Nil until the first one is ready.
@@ -59,7 +65,7 @@ final class OfferIntake: Sendable {
         var settings = WorkerConfiguration(
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
-        (settings.shared, settings.slow, settings.mode) = (configuration.shared, configuration.worker.slow, .intake)
+        (settings.shared, settings.slow, settings.mode) = (configuration.shared, workers.slow, .intake)
         (settings.drain, settings.lendsSlots) = (.zero, false)
         // The loop in `run` waits for the servers, and can be stopped meanwhile.
         settings.startWait = .zero

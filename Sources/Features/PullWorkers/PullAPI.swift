@@ -1,62 +1,123 @@
 import FleetModel
+import FleetObservability
 import FleetStore
+import FleetWeb
 import FleetWorker
 import Foundation
 import HTTPTypes
 import Hummingbird
 
 /// Performs the requests of pull workers (docs/pull-workers.md). It keeps no state: each request can go to any process.
-final class PullAPI: Sendable {
-    let store: FleetStore
+final class PullAPI: WebPart {
+    private let store: FleetStore
     /// Has its own connections, so that slow requests cannot hold up heartbeats.
-    let leases: FleetStore
-    let claims: WaitingClaims
-    let intake: OfferIntake
-    let configuration: HTTPConfiguration
+    private let leases: FleetStore
+    private let claims: WaitingClaims
+    private let intake: OfferIntake
+    private let configuration: HTTPConfiguration
+    private let settings: PullSettings
+    /// `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
+    private let worker: WorkerSettings
+    private let intakeEnd = AsyncStream.makeStream(of: Never.self)
 
-    init(
-        store: FleetStore, leases: FleetStore, claims: WaitingClaims, intake: OfferIntake,
-        configuration: HTTPConfiguration
-    ) {
-        (self.store, self.leases, self.claims) = (store, leases, claims)
-        (self.intake, self.configuration) = (intake, configuration)
+    init(_ context: WebContext) throws {
+        (store, leases, configuration) = (context.store, context.reservedStore, context.configuration)
+        settings = try context.settings.settings(PullSettings.self)
+        worker = try context.settings.settings(WorkerSettings.self)
+        claims = WaitingClaims(
+            store: store, affinityWait: settings.affinityWait, limit: configuration.waitsMax, logger: context.logger)
+        intake = OfferIntake(configuration, worker, store: store, metrics: context.metrics, logger: context.logger)
     }
 
-    /// The access token of a secret; nil if there is none.
-    func accessToken(_ secret: String) async throws -> AccessToken? {
-        try await retryingOnce { try await leases.accessToken(hash: AccessSecret.hash(secret)) }
+    // MARK: Start, shutdown, health and metrics
+
+    var notifications: [String: AsyncSignal] { [FleetStore.offerChannel: claims.wakeUp] }
+
+    func run() async {
+        async let claiming: Void = claims.run()
+        await intake.run()
+        intakeEnd.continuation.finish()
+        await claiming
     }
 
-    func answer(_ resource: PullResource, _ call: Call, _ token: AccessToken, _ body: [UInt8]) async throws -> Response
-    {
-        do {
-            switch resource {
-            case .sessions: return try await sessions(token)
-            case .workers: return try await register(RawJSON(body), token)
-            case .worker(let id, let verb):
-                let body = try DocumentFields(
-                    RawJSON(repairing: body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
-                let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
-                let caller = PullCaller(accessToken: token.id, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
-                return try await perform(verb, body, caller, call)
+    func beginShutdown() { claims.close() }
+
+    func finish() async {
+        intake.stop()
+        for await _ in intakeEnd.stream {}
+    }
+
+    var health: [HealthCheck] {
+        [
+            HealthCheck("intake", isNeeded: false) {
+                await self.intake.worker?.intakeHealth()
+                    ?? ComponentHealth(.fail, "new jobs do not reach pull workers; see the log")
             }
-        } catch let error as InvalidJSON {
-            throw Problem.badRequest(error.description)
-        } catch let error as InvalidJobDocument {
-            throw Problem(PullRefusal(.invalid, error.description))
-        } catch let refusal as PullRefusal {
-            throw Problem(refusal)
+        ]
+    }
+
+    var samples: [MetricSample] {
+        [
+            MetricSample(
+                "gaia_web_waiting_claims", .gauge, help: "Claims of pull workers that wait for a job.", [],
+                value: Double(claims.count))
+        ]
+    }
+
+    // MARK: Routes
+
+    var openAPI: String? { EmbeddedText.openapi_json }
+
+    var routes: [RouteGroup] {
+        let verbs = PullVerb.allCases.map { verb in
+            Route(
+                .post, "{worker}/\(verb)", query: verb == .claim ? ["wait"] : [],
+                bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
+                answer: Self.answering { try await self.perform(verb, $0, $1) })
+        }
+        let registration = Route(.post, answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
+        let list = Route(.get, answer: Self.answering { try await self.sessions($1) })
+        return [
+            RouteGroup(
+                "/v1/workers", credential: .accessToken, isCrossOrigin: true,
+                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs),
+            RouteGroup("/v1/sessions", credential: .accessToken, isCrossOrigin: true, [list]),
+        ]
+    }
+
+    private static let pathAdvice =
+        "use /v1/workers/ID/VERB, with the number from the registration and one of "
+        + PullVerb.allCases.map(\.rawValue).joined(separator: ", ")
+
+    /// Gives a route the access token, and turns its errors into the problems of the pull protocol.
+    private static func answering(_ body: @escaping @Sendable (HTTPCall, AccessToken) async throws -> Response)
+        -> @Sendable (HTTPCall) async throws -> Response
+    {
+        { call in
+            guard let token = call.accessToken else { preconditionFailure("the group requires an access token") }
+            do {
+                return try await body(call, token)
+            } catch let error as InvalidJSON {
+                throw Problem.badRequest(error.description)
+            } catch let error as InvalidJobDocument {
+                throw Problem(PullRefusal(.invalid, error.description))
+            } catch let refusal as PullRefusal {
+                throw Problem(refusal)
+            }
         }
     }
 
-    private func perform(_ verb: PullVerb, _ body: DocumentFields, _ caller: PullCaller, _ call: Call) async throws
-        -> Response
-    {
+    private func perform(_ verb: PullVerb, _ call: HTTPCall, _ token: AccessToken) async throws -> Response {
+        guard let id = Int64(call.parameter("worker")), id > 0 else { throw Problem(.notFound, Self.pathAdvice) }
+        let body = try DocumentFields(
+            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
+        let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
+        let caller = PullCaller(accessToken: token.id, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
         switch verb {
         case .renew:
             let (busy, question) = try (body.duration("busy_for_ms"), body.note("question"))
             let status = try await retryingOnce {
-                try await leases.renew(caller, lease: configuration.pull.lease, busy: busy, question: question)
+                try await leases.renew(caller, lease: settings.lease, busy: busy, question: question)
             }
             return .json(.ok, Array(status.utf8))
         case .leave:
@@ -75,7 +136,7 @@ final class PullAPI: Sendable {
     }
 
     private func register(_ body: RawJSON, _ token: AccessToken) async throws -> Response {
-        let (profile, lease) = (try PullProfile(body, subsystems: token.subsystems), configuration.pull.lease)
+        let (profile, lease) = (try PullProfile(body, subsystems: token.subsystems), settings.lease)
         let (owner, jobs) = try await retryingOnce { try await store.register(profile, with: token, lease: lease) }
         var json = JSONWriter()
         json.beginObject()
@@ -98,7 +159,7 @@ final class PullAPI: Sendable {
 
     // MARK: Claims
 
-    private func claim(_ body: DocumentFields, _ caller: PullCaller, _ call: Call) async throws -> Response {
+    private func claim(_ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws -> Response {
         var request = try PullRequest(
             caller, id: body.required("request", body.name), jobsMax: body.integer("max", PullLimit.jobs) ?? 1)
         var answer = try await claim(request)
@@ -120,7 +181,7 @@ final class PullAPI: Sendable {
     }
 
     private func claim(_ request: PullRequest) async throws -> PullAnswer {
-        try await retryingOnce { try await store.claim(request, affinityWait: configuration.pull.affinityWait) }
+        try await retryingOnce { try await store.claim(request, affinityWait: settings.affinityWait) }
     }
 
     // MARK: Progress and outcomes
@@ -146,7 +207,7 @@ final class PullAPI: Sendable {
         }
         let answers = try await retryingOnce {
             try await store.settle(
-                outcomes, verb: verb.rawValue, by: caller, retryAgeMax: configuration.worker.retryAgeMax)
+                outcomes, verb: verb.rawValue, by: caller, retryAgeMax: worker.retryAgeMax)
         }
         for case .written(let attempt, let settlement) in answers { intake.worker?.announce(attempt, settlement) }
         return try await response(zip(outcomes, answers).map { Receipt(claim: $0.claim, state: $1.state) }, caller)

@@ -1,6 +1,5 @@
 import AMQPClient
 import DequeModule
-import FleetBroker
 import FleetModel
 import Logging
 import Synchronization
@@ -139,7 +138,7 @@ final class EventHistory: Sendable {
         guard let newest, offset <= newest else { return [] }
         let crashes = Atomic(0), isUnreadable = AsyncSignal()
         let consumer = AMQPConsumer(
-            configuration: amqp, subscriptions: [FleetBroker.liveSubscription(from: .int(max(0, offset - Self.lead)))],
+            configuration: amqp, subscriptions: [LiveStream.subscription(from: .int(max(0, offset - Self.lead)))],
             logger: logger
         ) { event in
             guard case .disconnected(let error) = event, case .closedByBroker(code: 541) = error.kind else { return }

@@ -3,6 +3,7 @@ import FleetBroker
 import FleetBrokerHealth
 import FleetModel
 import FleetObservability
+import FleetWeb
 import Logging
 import Synchronization
 
@@ -27,6 +28,23 @@ final class LiveStream: Sendable {
         var outdated = 0
     }
 
+    static let name = "gaia.live"
+
+    /// The broker deletes only whole segment files, so they are small.
+    private static let arguments: [String: AMQPValue] = [
+        "x-queue-type": .string("stream"), "x-max-age": .string("24h"), "x-max-length-bytes": .int(1 << 30),
+        "x-stream-max-segment-size-bytes": .int(8 << 20),
+    ]
+
+    static let topology = AMQPTopology(
+        queues: [AMQPQueue(name: name, arguments: arguments)],
+        bindings: [AMQPBinding(queue: name, exchange: FleetBroker.eventsExchange, routingKey: "#")])
+
+    /// - Parameter offset: a number, or `last` for the last events that were written together.
+    static func subscription(from offset: AMQPValue) -> AMQPSubscription {
+        AMQPSubscription(queue: name, prefetch: 256, arguments: ["x-stream-offset": offset])
+    }
+
     let history: EventHistory
     let link = LinkStatus(role: "live", part: "web")
     private let amqp: AMQPConfiguration
@@ -36,7 +54,7 @@ final class LiveStream: Sendable {
     private let markerChange = AsyncSignal()
     private let process = JSONValue.string(String(UInt64.random(in: 0 ... .max), radix: 36))
 
-    init(_ configuration: HTTPConfiguration, publisher: AMQPPublisher, logger: Logger) {
+    init(_ configuration: HTTPConfiguration, _ settings: LiveSettings, publisher: AMQPPublisher, logger: Logger) {
         var amqp = configuration.amqp
         amqp.connectionName = "\(configuration.name) live"
         amqp.retriesFirstLogin = true
@@ -45,7 +63,7 @@ final class LiveStream: Sendable {
         // Each page has its own connection. Do not log them all.
         var quiet = logger
         quiet.logLevel = max(logger.logLevel, .warning)
-        history = EventHistory(amqp, bytesMax: configuration.live.memoryBytes, logger: quiet)
+        history = EventHistory(amqp, bytesMax: settings.memoryBytes, logger: quiet)
     }
 
     /// Runs until the task is cancelled. The broker sends more events only after `deliver` has returned.
@@ -54,8 +72,8 @@ final class LiveStream: Sendable {
         async let _ = sendMarkers()
         while !Task.isCancelled {
             let consumer = AMQPConsumer(
-                configuration: amqp, subscriptions: [FleetBroker.liveSubscription(from: .string("last"))],
-                topology: FleetBroker.topology(subsystems: [], live: true), logger: logger,
+                configuration: amqp, subscriptions: [Self.subscription(from: .string("last"))],
+                topology: FleetBroker.topology(subsystems: []).adding(Self.topology), logger: logger,
                 onEvent: { [link] in link.note($0) })
             async let running: Void = consumer.run()
             for await batch in consumer.deliveries {
@@ -63,7 +81,7 @@ final class LiveStream: Sendable {
                 consumer.acknowledge(batch.map(\.tag))
             }
             do { try await running } catch {
-                logger.error("live: cannot read \(FleetBroker.liveStream), see 'gaia doctor': \(error)")
+                logger.error("live: cannot read \(Self.name), see 'gaia doctor': \(error)")
                 // Cancellation ends the pause, and then the loop.
                 try? await Task.sleep(for: .seconds(5))
             }
@@ -72,7 +90,7 @@ final class LiveStream: Sendable {
 
     private func updates(_ delivery: AMQPDelivery) -> [Update] {
         guard let event = LiveEvent(delivery) else {
-            logger.error("live: a message of \(FleetBroker.liveStream) has no offset, so clients do not get it")
+            logger.error("live: a message of \(Self.name) has no offset, so clients do not get it")
             return []
         }
         let marker = event.topic == nil ? arrive(marker: delivery.body) : nil
@@ -84,7 +102,7 @@ final class LiveStream: Sendable {
                 if known == nil { requestMarker() }
                 return marker.map { [.marker($0.number)] } ?? []
             }
-            logger.warning("live: \(FleetBroker.liveStream) was deleted and has begun again; clients get a gap")
+            logger.warning("live: \(Self.name) was deleted and has begun again; clients get a gap")
             history.reset()
             markers.withLock { $0.outdated = $0.sent }
             updates.append(.reset)
@@ -160,7 +178,7 @@ final class LiveStream: Sendable {
         case .confirmed: return
         case .returned:
             throw .unavailable(
-                "the stream \(FleetBroker.liveStream) is starting or missing; try again, or run: gaia topology apply")
+                "the stream \(Self.name) is starting or missing; try again, or run: gaia topology apply")
         case .notSent, .unsendable: throw .unavailable("the event did not reach the broker; send it again later")
         case .refused, .unknown:
             throw .unavailable("the broker did not confirm the event; if you send it again, clients may get it twice")

@@ -1,5 +1,5 @@
-import Digests
 import FleetModel
+import FleetWeb
 import FoundationEssentials
 
 /// What a client of live events can do: the claims of its token.
@@ -53,25 +53,11 @@ package struct LiveGrant: Sendable {
 }
 
 /// Creates and checks JSON Web Tokens (RFC 7519). The only algorithm is HS256, whatever a token asks for (RFC 8725, section 3.1).
-package struct TokenSigner: Sendable {
-    private let key: [UInt8]
-
+extension TokenSigner {
     /// A token with the claim `aud` must name this audience.
     private static let audience = JSONValue.string("gaia")
     /// How many seconds the clock of a token's issuer can be ahead.
     private static let leeway = 60.0
-
-    package init(key: [UInt8]) { self.key = key }
-
-    /// HMAC-SHA256 of a text, in base64url.
-    package func mac(_ text: String) -> String {
-        Self.encoded(Digest.hmac(of: Array(text.utf8), key: key))
-    }
-
-    /// Whether `code` is the ``mac(_:)`` of the text. Compares in constant time.
-    package func isMAC(_ code: some StringProtocol, of text: String) -> Bool {
-        Digest.areEqual(Array(code.utf8), Array(mac(text).utf8))
-    }
 
     package func token(for grant: LiveGrant) -> String {
         let claims = JSONValue.object([
@@ -113,24 +99,9 @@ package struct TokenSigner: Sendable {
         return grant
     }
 
-    private static func encoded(_ bytes: some Sequence<UInt8>) -> String {
-        String(Data(bytes).base64EncodedString().filter { $0 != "=" }.map { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 })
-    }
-
     private static func decoded(_ part: Substring) -> JSONValue? {
         let text = String(part.map { $0 == "-" ? "+" : $0 == "_" ? "/" : $0 })
         return Data(base64Encoded: text + String(repeating: "=", count: -text.utf8.count & 3))
             .flatMap { try? JSONValue(Array($0)) }
     }
-}
-
-extension BearerToken {
-    /// What gateways send. It is in HAProxy's files, so it works only for `/gateway/…` and does not reveal this token.
-    var forGateways: BearerToken { BearerToken(bytes: Array(signer.mac("gateway").utf8)) }
-
-    /// Signs with this token as the key.
-    package var signer: TokenSigner { TokenSigner(key: bytes) }
-
-    /// The same hash as that of an access token.
-    package var hash: String { AccessSecret.hash(String(decoding: bytes, as: UTF8.self)) }
 }

@@ -1,3 +1,4 @@
+import FleetWeb
 import NIOCore
 import NIOHTTPTypes
 import NIOWebSocket

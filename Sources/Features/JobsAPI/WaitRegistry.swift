@@ -1,10 +1,11 @@
 import AMQPClient
 import FleetModel
+import FleetWeb
 import FoundationEssentials
 import Synchronization
 
 /// The HTTP requests of this process that wait for a job to end, and the signals that wake them.
-final class WaitRegistry: Sendable {
+package final class WaitRegistry: Sendable {
     /// Why a waiting request should read the ledger.
     enum Wake: Sendable, Equatable {
         /// The job's result has arrived.
@@ -16,13 +17,13 @@ final class WaitRegistry: Sendable {
     }
 
     /// Why a worker refused a message.
-    struct Refusal: Sendable, Equatable {
-        let reason: String
-        let message: String
+    package struct Refusal: Sendable, Equatable {
+        package let reason: String
+        package let message: String
     }
 
     /// One waiting request. Its `wakes` end when its time is over, the client has disconnected, or the process stops.
-    struct Wait: Sendable {
+    package struct Wait: Sendable {
         fileprivate let number: UInt64
         let identity: JobIdentity
         /// Unique for each request. So two requests that wait for the same job have separate rows in the ledger.

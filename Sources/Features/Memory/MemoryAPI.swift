@@ -1,0 +1,180 @@
+import FleetConfiguration
+import FleetModel
+import FleetStore
+import FleetWeb
+import Foundation
+import GatewayFeature
+import HTTPTypes
+import Hummingbird
+import Logging
+import PostgresClient
+import ServiceLifecycle
+
+/// `/memories` of `gaia web`. It has its own connections, so searches cannot delay jobs and leases.
+final class MemoryAPI: WebPart {
+    private let store: MemoryStore
+    private let database: OnDemand<PostgresPool>
+    private let logger: Logger
+    private let bodyLimit: BodyLimit
+    /// Nil if there are no gateways.
+    private let gateways: Credential?
+
+    init(_ context: WebContext) throws {
+        let (settings, http) = (context.settings, context.configuration)
+        // Enough for the longest text with all characters escaped, and for the longest vector.
+        bodyLimit = BodyLimit(min(256 << 10, http.bodyBytesMax), "; split the text into single facts")
+        gateways = context.part(GatewayAPI.self)?.credential
+        var configuration = FleetStore.keyed(http.database)
+        configuration.applicationName = "\(http.name) memory"
+        (configuration.acquireTimeout, configuration.statementTimeout) = (http.backendTimeout, .seconds(30))
+        let logger = context.logger
+        let database = OnDemand(idleTime: .seconds(120)) { [configuration] in
+            PostgresPool(configuration: configuration, logger: logger)
+        }
+        (self.database, self.logger) = (database, logger)
+        store = try settings.memoryStore(metrics: context.metrics) { database.use() }
+    }
+
+    var services: [any Service] { [Upkeep(api: self)] }
+
+    private struct Upkeep: Service {
+        let api: MemoryAPI
+
+        func run() async { await api.keepUp() }
+    }
+
+    private func keepUp() async {
+        let (store, logger) = (store, logger)
+        async let _ = database.run { pool in
+            do { try await pool.run() } catch { logger.error("memories cannot use the database: \(error)") }
+        }
+        // It throws only when it is cancelled.
+        try? await cancelWhenGracefulShutdown {
+            // So that a new model is filled without a request. The first store or search tries again.
+            do { try await store.addModels() } catch {
+                logger.info("the embedding models are not registered yet: \(error)")
+            }
+            try await store.run()
+        }
+        await store.close()
+    }
+
+    var openAPI: String? { EmbeddedText.openapi_json }
+
+    var routes: [RouteGroup] {
+        // A gateway must name the principal of its client.
+        [group("/memories", .either) { try $0.memoryPrincipal() }]
+            + (gateways.map { [group("/gateway/memory", $0) { try $0.principal() }] } ?? [])
+    }
+
+    fileprivate static let pathAdvice = "this path does not exist; end it with search, context or the id of a memory"
+
+    private func group(
+        _ prefix: String, _ credential: Credential, principal: @escaping @Sendable (HTTPCall) throws -> String
+    ) -> RouteGroup {
+        func route(
+            _ method: HTTPRequest.Method, _ path: String = "", query: [String] = [],
+            _ perform: @escaping @Sendable (HTTPCall, _ principal: String) async throws -> any Encodable
+        ) -> Route {
+            Route(method, path, query: query) { call in
+                let principal = try principal(call)
+                return try await retryingOnce { try await Self.answer(call) { try await perform(call, principal) } }
+            }
+        }
+        let filters = ["user", "type", "tags", "session", "since", "until"]
+        let store = store
+        let routes = [
+            route(.post) { try await store.store($0.decode(StoreParameters.schema), as: $1) },
+            route(.delete, query: ["user"]) { ["deleted": try await store.delete(user: $0.filter().user, as: $1)] },
+            route(.get, query: filters + ["replaced", "after", "limit"]) { call, principal in
+                let after = try call.number("after", 1...Int.max).map { Int64($0) }
+                return try await store.list(call.filter(), after: after, as: principal)
+            },
+            route(.post, "search") { try await store.search($0.decode(SearchParameters.schema), as: $1) },
+            route(.get, "context", query: filters + ["about", "budget"]) { call, principal in
+                let budget = try call.number("budget", MemoryContext.budgetRange) ?? MemoryContext.budgetDefault
+                return try await store.context(call.filter(), budget: budget, as: principal)
+            },
+            route(.get, "{id}") { try await store.memory($0.memoryID(), as: $1) },
+            route(.patch, "{id}") { try await store.change($0.memoryID(), $0.decode(MemoryChange.schema), as: $1) },
+            route(.delete, "{id}") { ["deleted": try await store.delete($0.memoryID(), as: $1)] },
+        ]
+        return RouteGroup(
+            prefix, credential: credential, bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)
+    }
+
+    private static func answer(_ call: HTTPCall, _ perform: () async throws -> any Encodable) async throws -> Response {
+        do {
+            let output = try await perform()
+            let isNew = (output as? StoreOutput)?.created == true
+            return .json(isNew ? .created : .ok, Array(try PayloadCoding.encode(output).utf8))
+        } catch let error as MemoryError {
+            // Only these constants have a reason phrase, which is the problem's title.
+            let statuses: [HTTPResponse.Status] = [.badRequest, .notFound, .conflict, .unprocessableContent]
+            throw statuses.first { $0.code == error.kind.rawValue }.map { Problem($0, error.description) }
+                ?? Problem.unavailable(error.description)
+        } catch let error as InvalidJSON {
+            throw Problem.badRequest(error.description)
+        } catch  where error is InvalidParameters || error is InvalidJobDocument {
+            throw Problem([.post, .patch].contains(call.method) ? .unprocessableContent : .badRequest, "\(error)")
+        }
+    }
+}
+
+extension HTTPCall {
+    /// An access token is its own principal. With `http.token` you can name any.
+    fileprivate func memoryPrincipal() throws -> String {
+        guard let accessToken else { return headers.contains(.principal) ? try principal() : "fleet" }
+        guard accessToken.subsystems.contains(SessionTask.type.subsystem) else {
+            throw Problem(
+                .forbidden, "this token is not for sessions; use one from: gaia token add NAME --subsystem session")
+        }
+        return "token:\(accessToken.name)"
+    }
+
+    fileprivate func memoryID() throws -> Int64 {
+        guard let id = Int64(parameter("id")), (1...1 << 53).contains(id) else {
+            throw Problem(.notFound, MemoryAPI.pathAdvice)
+        }
+        return id
+    }
+
+    /// Unknown members are an error: a misspelt filter would otherwise find too much.
+    fileprivate func decode<Body: Decodable>(_ schema: JSONSchema) throws -> Body {
+        if case .members(let known, _, _, _) = schema {
+            _ = try DocumentFields(
+                RawJSON(body).text[...].utf8, of: "the body", known: known.keys.sorted(),
+                otherwise: "the body must be a JSON object")
+        }
+        return try PayloadCoding.decode(Body.self, from: body)
+    }
+
+    fileprivate func filter() throws -> SearchParameters {
+        guard let user = target.query["user"] else { throw InvalidParameters("the query parameter 'user' is missing") }
+        var filter = SearchParameters(user: user, query: target.query["about"])
+        (filter.type, filter.session) = (target.query["type"], target.query["session"])
+        filter.tags = target.query["tags"]?.components(separatedBy: ",")
+        (filter.since, filter.until) = try (time("since"), time("until"))
+        filter.limit = try number("limit", SearchParameters.limitRange)
+        filter.replaced = try value("replaced", "true or false") { Bool($0) }
+        return filter
+    }
+
+    fileprivate func number(_ name: String, _ range: ClosedRange<Int>) throws -> Int? {
+        try value(name, "a whole number from \(range.lowerBound) to \(range.upperBound)") {
+            Int($0).flatMap { range.contains($0) ? $0 : nil }
+        }
+    }
+
+    private func time(_ name: String) throws -> Date? {
+        try value(name, "a time such as 2026-01-31T08:00:00Z; write + as %2B") {
+            try? PayloadCoding.decode(Date.self, from: Array(JSONValue.string($0).text().utf8))
+        }
+    }
+
+    private func value<Value>(_ name: String, _ rule: String, _ read: (String) -> Value?) throws -> Value? {
+        guard let text = target.query[name] else { return nil }
+        guard let value = read(text) else { throw InvalidParameters("the query parameter '\(name)' must be \(rule)") }
+        return value
+    }
+}

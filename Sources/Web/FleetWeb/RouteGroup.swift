@@ -1,0 +1,81 @@
+import HTTPTypes
+import Hummingbird
+
+/// What a client must send to use the routes of a group.
+package enum Credential: Sendable {
+    case anyone
+    /// The setting `http.token`.
+    case httpToken
+    /// A secret from `gaia token add`. The route checks what ``HTTPCall/accessToken`` is allowed to do.
+    case accessToken
+    /// `http.token` or an access token.
+    case either
+    /// The closure throws a ``Problem`` to refuse the request.
+    case custom(@Sendable (Request, RequestTarget) throws -> Void)
+}
+
+/// Routes with the same beginning and the same rules. The credential is checked before anything else, also for paths with this
+/// beginning that do not exist.
+///
+/// ```swift
+/// RouteGroup("/v1/notes", credential: .httpToken, [
+///     Route(.get, "{id}") { call in .json(.ok, try await note(call.parameter("id"))) }
+/// ])
+/// ```
+package struct RouteGroup: Sendable {
+    let prefix: String
+    let credential: Credential
+    let isCrossOrigin, keepsConnections, hasHeartbeats: Bool
+    let bodyLimit: BodyLimit?
+    let notFound: @Sendable ([String]) -> String?
+    let routes: [Route]
+
+    /// - Parameters:
+    ///   - isCrossOrigin: whether web pages of other origins can use it (CORS).
+    ///   - keepsConnections: whether a connection stays open after a request with `wait`. Such a request then does not notice
+    ///     that its client disconnects.
+    ///   - hasHeartbeats: whether small bodies are read even if large ones use all memory. That is always so with an access token.
+    ///   - notFound: what to tell a client about a path that does not exist. It gets the segments after the prefix.
+    package init(
+        _ prefix: String, credential: Credential, isCrossOrigin: Bool = false, keepsConnections: Bool = false,
+        hasHeartbeats: Bool = false, bodyLimit: BodyLimit? = nil,
+        notFound: @escaping @Sendable ([String]) -> String? = { _ in nil }, _ routes: [Route]
+    ) {
+        (self.prefix, self.credential, self.routes) = (prefix, credential, routes)
+        (self.isCrossOrigin, self.keepsConnections) = (isCrossOrigin, keepsConnections)
+        (self.hasHeartbeats, self.bodyLimit, self.notFound) = (hasHeartbeats, bodyLimit, notFound)
+    }
+}
+
+/// One method on one path. The body of POST, PUT and PATCH must be JSON.
+package struct Route: Sendable {
+    let methods: [HTTPRequest.Method]
+    let path: String
+    let query: [String]
+    let bodyLimit: BodyLimit?
+    let answer: @Sendable (HTTPCall) async throws -> Response
+
+    /// - Parameters:
+    ///   - path: after the group's prefix. `{name}` matches one segment.
+    ///   - query: the names of its query parameters. Others are an error, so that a misspelt name is noticed.
+    ///   - answersHead: whether a route for GET also answers HEAD.
+    ///   - answer: throws a ``Problem`` for the client. An outage of the database becomes 503, and any other error 500.
+    package init(
+        _ method: HTTPRequest.Method, _ path: String = "", query: [String] = [], bodyLimit: BodyLimit? = nil,
+        answersHead: Bool = true, answer: @escaping @Sendable (HTTPCall) async throws -> Response
+    ) {
+        methods = method == .get && answersHead ? [.get, .head] : [method]
+        (self.path, self.query, self.bodyLimit, self.answer) = (path, query, bodyLimit, answer)
+    }
+}
+
+/// The largest body of a request. Without one, it is `http.body_bytes` for POST, and ``small(_:)`` for other methods.
+package struct BodyLimit: Sendable {
+    let bytes: Int
+    let advice: String
+
+    /// - Parameter advice: the end of the message for a larger body, with its punctuation.
+    package init(_ bytes: Int, _ advice: String) { (self.bytes, self.advice) = (bytes, advice) }
+
+    package static func small(_ advice: String = "; send a shorter body") -> BodyLimit { BodyLimit(64 << 10, advice) }
+}
