@@ -465,6 +465,7 @@ let package = Package(
                 "FleetTracing",
                 "FleetWeb", "CLinux", arguments, tracing,
             ]),
+        host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
         features.library(
             "AllFeatures",
             ["FleetHost", "FleetConfiguration", "GAIAFleetSubsystems"]

@@ -1,8 +1,8 @@
 /// # FleetSimulationTests
 ///
 /// Simulates small fleets in which everything fails. It covers claims, leases, rescue, leadership, retries, completion and locks,
-/// with a virtual clock, and with a broker and a database that lose, delay, repeat and reorder messages. Ten thousand simulated
-/// worlds take seconds. The same seed always gives the same world.
+/// with a virtual clock, and with a broker and a database that lose, delay, repeat and reorder messages. A simulated world takes
+/// milliseconds. The same seed always gives the same world.
 ///
 /// ```
 ///  seed ─▶ Plan ─▶ World ──────────────────────────────────────────────▶ Outcome: History, Violation?
@@ -31,5 +31,5 @@
 /// | variable | meaning |
 /// |---|---|
 /// | `GAIA_SIMULATION_SEED` | simulates only this world, and prints its plan and history |
-/// | `GAIA_SIMULATION_WORLDS` | the number of worlds in the long test; 10000 by default |
+/// | `GAIA_SIMULATION_WORLDS` | the number of worlds to check; 2000 by default |
 enum FleetSimulationOverview {}

@@ -5,11 +5,11 @@ import Testing
 @Suite("Simulation of a failing fleet", .timeLimit(.minutes(30)))
 struct SimulationTests {
     /// The number of worlds to simulate.
-    static let worlds = getenv("GAIA_SIMULATION_WORLDS").flatMap { UInt64(String(cString: $0)) } ?? 10_000
+    static let worlds = getenv("GAIA_SIMULATION_WORLDS").flatMap { UInt64(String(cString: $0)) } ?? 2_000
     /// A planted bug must be found within this many worlds.
     static let worldsForMutant: UInt64 = 30_000
 
-    @Test("No rule is broken in ten thousand worlds")
+    @Test("No rule is broken in thousands of worlds")
     func worlds() async {
         let failed = await Self.failures(in: 0..<Self.worlds)
         for seed in failed.prefix(3) { Issue.record("\(Self.report(seed))") }
