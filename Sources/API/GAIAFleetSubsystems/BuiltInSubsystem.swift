@@ -1,10 +1,5 @@
-import APISubsystem
-import BrowserSubsystem
 import CoreMetrics
-import FileSubsystem
 @_exported import GAIAFleet
-import NetworkSubsystem
-import ProcessSubsystem
 
 /// A subsystem of `gaia worker` that your own service can run beside its jobs.
 ///
@@ -33,9 +28,7 @@ extension FleetConfiguration {
     /// - Returns: the subsystems, followed by the resources that they share.
     /// - Throws: ``ConfigurationError`` if a setting is invalid, or if this machine cannot run one of the subsystems.
     public func subsystems(_ wanted: Set<BuiltInSubsystem>) async throws -> [any Subsystem] {
-        let settings = try adding([
-            APISettings.self, BrowserSettings.self, FileSettings.self, NetworkSettings.self, ProcessSettings.self,
-        ])
+        let settings = try adding(SubsystemFactory.builtInSettings)
         for warning in settings.warnings where !warnings.contains(warning) { logger("gaia").warning("\(warning)") }
         let factories = SubsystemFactory.builtIn.filter { wanted.map(\.rawValue).contains($0.name) }
         for factory in factories {
