@@ -52,10 +52,10 @@ struct SwiftGuideTests {
         try await TestFleet.use(workers: 0) { fleet in
             let environment = fleet.place.environment
             let service = try Program.start(
-                "\(programs)/greeter", [], environment: environment.merging(AdminPage.listening) { $1 })
+                "\(programs)/greeter", [], environment: environment.merging(AdminClient.listening) { $1 })
             // If the test has passed, the service has already ended.
             defer { try? service.signal(SIGKILL) }
-            let page = try await AdminPage(of: service)
+            let page = try await AdminClient(of: service)
             try await eventually("the service to be ready") { try await page.get("/readyz").status == 200 }
             #expect(try await page.health("greeter").status == 200)
 

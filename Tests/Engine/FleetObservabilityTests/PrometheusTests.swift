@@ -173,7 +173,7 @@ struct PrometheusTests {
             "GAIA_FILE_ROOTS": "data=\(directory)", "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
             "GAIA_PROCESS_EXECUTABLES": "/usr/bin/true", "GAIA_BROWSER_ALLOW": "127.0.0.1",
             "GAIA_BROWSER_INSTANCES": "1", "GAIA_BROWSER_WARM_TABS": "1",
-        ].merging(AdminPage.listening) { $1 }
+        ].merging(AdminClient.listening) { $1 }
         let asked = try Self.asked()
         #expect(asked.names.count > 30 && asked.counters.count > 10)
         try await TestFleet.use(workers: 0) { fleet in
@@ -181,7 +181,7 @@ struct PrometheusTests {
                 var targets: [String] = []
                 for command in ["dispatcher", "worker"] {
                     let child = try await programs.serve(command, command, settings)
-                    targets.append(String(try await AdminPage(of: child).address.dropFirst("http://".count)))
+                    targets.append(String(try await AdminClient(of: child).address.dropFirst("http://".count)))
                 }
                 let broker = fleet.place.stack.brokerMetricsURL
                 try await Self.withPrometheus(targets, broker: broker, programs) { prometheus in
@@ -210,7 +210,7 @@ struct PrometheusTests {
                         return rules.count >= 18 && rules.allSatisfy { $0["health"] == .string("ok") }
                     }
                     // A running browser is not a problem.
-                    let health = try await AdminPage(address: "http://\(targets[1])").health("browser").document
+                    let health = try await AdminClient(address: "http://\(targets[1])").health("browser").document
                     #expect(health["status"] == .string("pass"), "\(health)")
                     // Rates need two samples of each metric.
                     try await eventually("enough samples of the jobs' metrics") {
@@ -269,7 +269,7 @@ struct PrometheusTests {
                     "--config.file=\(directory)/prometheus.yaml", "--storage.tsdb.path=\(directory)/data",
                     "--web.listen-address=127.0.0.1:\(port)", "--log.level=warn",
                 ])
-            let page = AdminPage(address: "http://127.0.0.1:\(port)")
+            let page = AdminClient(address: "http://127.0.0.1:\(port)")
             do {
                 try await eventually("Prometheus to be ready") {
                     #expect(server.isRunning, "\(server.capturedOutput)")

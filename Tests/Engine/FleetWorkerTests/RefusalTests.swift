@@ -118,8 +118,8 @@ struct RefusalTests {
     func stalled() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                let worker = try await programs.serve("worker", "stalled", AdminPage.listening)
-                let page = try await AdminPage(of: worker)
+                let worker = try await programs.serve("worker", "stalled", AdminClient.listening)
+                let page = try await AdminClient(of: worker)
                 let job = Job(
                     type: NoopParameters.type, key: "k", payload: Array("{}".utf8), replyTo: fleet.mailbox.replyQueue)
                 try await fleet.place.withPool { pool in

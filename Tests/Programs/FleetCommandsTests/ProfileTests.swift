@@ -29,8 +29,8 @@ struct ProfileTests {
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     let settings = ["GAIA_FILE_ROOTS": "data=\(root)", "GAIA_API_ALLOW": "127.0.0.1"]
                     let worker = try await programs.serve(
-                        "worker", "sampled", settings.merging(AdminPage.listening) { $1 })
-                    let page = try await AdminPage(of: worker)
+                        "worker", "sampled", settings.merging(AdminClient.listening) { $1 })
+                    let page = try await AdminClient(of: worker)
                     let isOver = Mutex(false)
                     async let found = {
                         defer { isOver.withLock { $0 = true } }
@@ -74,7 +74,7 @@ struct ProfileTests {
     ]
 
     /// Takes profiles until each part appears in one. On a busy machine, a single profile has few samples.
-    private static func profiles(_ page: AdminPage) async throws -> [FoldedStacks] {
+    private static func profiles(_ page: AdminClient) async throws -> [FoldedStacks] {
         var unseen = parts
         var all: [FoldedStacks] = []
         try await eventually("a function of each library to be seen") {
@@ -105,7 +105,7 @@ struct ProfileTests {
     func refused() async throws {
         try await Isolated.use { place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                let page = try await AdminPage(of: try await programs.serve("worker", "asked", AdminPage.listening))
+                let page = try await AdminClient(of: try await programs.serve("worker", "asked", AdminClient.listening))
                 for query in [
                     "seconds=0", "seconds=301", "seconds=1.5", "hertz=0", "hertz=1001", "seconds=", "minutes=1",
                 ] {
@@ -132,7 +132,7 @@ struct ProfileTests {
     }
 
     /// - Returns: the status of the response.
-    private static func ask(_ page: AdminPage, _ path: String, for time: Duration) async throws -> Int {
+    private static func ask(_ page: AdminClient, _ path: String, for time: Duration) async throws -> Int {
         let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
         var request = CurlRequest(url: page.address + path)
         request.timeout = time
@@ -146,8 +146,8 @@ struct ProfileTests {
     func stopped() async throws {
         try await Isolated.use { place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                let worker = try await programs.serve("worker", "ending", AdminPage.listening)
-                let page = try await AdminPage(of: worker)
+                let worker = try await programs.serve("worker", "ending", AdminClient.listening)
+                let page = try await AdminClient(of: worker)
                 async let answer = eventually("a profile to be interrupted") {
                     let status = try await Self.ask(page, "/profile/cpu?seconds=300", for: testTimeout)
                     return status == 409 ? nil : status
@@ -174,8 +174,8 @@ struct ProfileTests {
         }
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                let settings = AdminPage.listening.merging(["GAIA_ADMIN_TOKEN": "a-token-of-some-length"]) { $1 }
-                let page = try await AdminPage(of: try await programs.serve("worker", "shown", settings))
+                let settings = AdminClient.listening.merging(["GAIA_ADMIN_TOKEN": "a-token-of-some-length"]) { $1 }
+                let page = try await AdminClient(of: try await programs.serve("worker", "shown", settings))
                 for path in ["/profile/cpu?seconds=1", "/profile/memory", "/profile/tasks"] {
                     #expect(try await page.get(path).status == 401, "\(path)")
                 }
@@ -226,8 +226,8 @@ struct ProfileTests {
         } _: { target in
             try await TestFleet.use(workers: 0) { fleet in
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                    let settings = AdminPage.listening.merging(["GAIA_API_ALLOW": "127.0.0.1"]) { $1 }
-                    let page = try await AdminPage(of: try await programs.serve("worker", "telling", settings))
+                    let settings = AdminClient.listening.merging(["GAIA_API_ALLOW": "127.0.0.1"]) { $1 }
+                    let page = try await AdminClient(of: try await programs.serve("worker", "telling", settings))
                     let payload = #"{"url": "\#(target.url)?a-secret-of-its-own", "timeout_ms": 240000}"#
                     try await fleet.enqueue([
                         Job(type: "api.request.v1", key: "held", payload: Array(payload.utf8), replyTo: "reply")

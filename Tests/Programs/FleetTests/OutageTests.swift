@@ -150,8 +150,8 @@ struct OutageTests {
     func readiness() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                let worker = try await programs.serve("worker", "worker", AdminPage.listening)
-                let page = try await AdminPage(of: worker)
+                let worker = try await programs.serve("worker", "worker", AdminClient.listening)
+                let page = try await AdminClient(of: worker)
                 func comes(_ status: Int, _ part: String) async throws {
                     let word = status == 200 ? "pass" : "fail"
                     // On a busy machine any check can fail for a moment, because it runs out of time.
@@ -184,11 +184,11 @@ struct OutageTests {
             let broker = servers.broker
             try await ProgramGroup.use(environment: place.environment) { programs in
                 let processes = [
-                    try await programs.serve("worker", "worker", AdminPage.listening),
-                    try await programs.serve("dispatcher", "dispatcher", AdminPage.listening),
+                    try await programs.serve("worker", "worker", AdminClient.listening),
+                    try await programs.serve("dispatcher", "dispatcher", AdminClient.listening),
                 ]
-                var pages: [AdminPage] = []
-                for process in processes { pages.append(try await AdminPage(of: process)) }
+                var pages: [AdminClient] = []
+                for process in processes { pages.append(try await AdminClient(of: process)) }
                 for page in pages {
                     try await eventually("both to be ready") { try await page.get("/readyz").status == 200 }
                 }
@@ -269,7 +269,7 @@ struct OutageTests {
     }
 
     /// Waits until the check of the broker gives this reason. A check that only ran out of time does not count.
-    private func awaitUnready(_ page: AdminPage, because words: String) async throws {
+    private func awaitUnready(_ page: AdminClient, because words: String) async throws {
         try await eventually("the worker to report: \(words)") { () async throws -> Bool in
             guard try await page.get("/readyz").status == 503 else { return false }
             return try await page.health("broker").document["reason"]?.string?.contains(words) == true
@@ -280,8 +280,8 @@ struct OutageTests {
     func consumerLost() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                let worker = try await programs.serve("worker", "worker", AdminPage.listening)
-                let page = try await AdminPage(of: worker)
+                let worker = try await programs.serve("worker", "worker", AdminClient.listening)
+                let page = try await AdminClient(of: worker)
                 try await eventually("it to be ready") { try await page.get("/readyz").status == 200 }
                 // Like after a bug in the broker: the queue loses its consumer, and the client is not notified.
                 _ = try await servers.broker.control([
@@ -303,11 +303,12 @@ struct OutageTests {
     func oneConsumerLost() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                var pages: [String: AdminPage] = [:]
+                var pages: [String: AdminClient] = [:]
                 for name in ["lost", "busy"] {
                     let settings = ["GAIA_WORKER_SLOTS_DEFAULT": "2", "GAIA_WORKER_LEND_SLOTS": "false"]
-                    let worker = try await programs.serve("worker", name, AdminPage.listening.merging(settings) { $1 })
-                    pages[name] = try await AdminPage(of: worker)
+                    let worker = try await programs.serve(
+                        "worker", name, AdminClient.listening.merging(settings) { $1 })
+                    pages[name] = try await AdminClient(of: worker)
                     guard name == "lost" else { continue }
                     // A worker without a job renews its subscription from time to time, and could do that before it notices.
                     try await TestFleet.use(place, workers: 0) { fleet in

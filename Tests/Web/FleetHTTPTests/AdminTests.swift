@@ -6,60 +6,14 @@ import Foundation
 import TestSupport
 import Testing
 
-/// A client for a process's health and metrics endpoints.
-struct AdminPage {
-    static let listening = ["GAIA_ADMIN_LISTEN": "0"]
-
-    /// As in `http://127.0.0.1:34567`.
-    let address: String
-    var token: String?
-
-    init(address: String) { self.address = address }
-
-    init(of child: ChildProcess, token: String? = nil) async throws {
-        let words = "administration listens on "
-        #expect(try await child.awaitOutput(containing: words, within: testTimeout))
-        let line = child.capturedOutput.split(separator: "\n").first { $0.contains(words) } ?? ""
-        address = "http://\(line.split(separator: " ").last ?? "")"
-        self.token = token
-    }
-
-    func get(_ path: String, _ headers: [(String, String)] = []) async throws -> (
-        status: Int, text: String, type: String
-    ) {
-        let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
-        var request = CurlRequest(url: address + path, timeout: testTimeout, connectTimeout: testTimeout)
-        request.headers = headers + (token.map { [("Authorization", "Bearer \($0)")] } ?? [])
-        let response: Result<CurlResponse, any Error>
-        do { response = .success(try await curl.perform(request)) } catch { response = .failure(error) }
-        await curl.close()
-        let answer = try response.get()
-        return (answer.status, String(decoding: answer.body, as: UTF8.self), answer.header("Content-Type") ?? "")
-    }
-
-    /// Asks until the status is 200, and returns the text. On a busy machine any health check can run out of time.
-    @discardableResult
-    func awaitOK(_ path: String) async throws -> String {
-        try await eventually("\(path) to answer with 200") { () async throws -> String? in
-            let answer = try await get(path)
-            return answer.status == 200 ? answer.text : nil
-        }
-    }
-
-    func health(_ part: String = "") async throws -> (status: Int, document: JSONValue) {
-        let answer = try await get("/health\(part.isEmpty ? "" : "/\(part)")")
-        return (answer.status, try JSONValue(Array(answer.text.utf8)))
-    }
-}
-
 @Suite("Health and metrics endpoints", .timeLimit(.minutes(30)))
 struct AdminTests {
     @Test("A worker reports the health of each part, and valid Prometheus metrics")
     func worker() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                let worker = try await programs.serve("worker", "telling", AdminPage.listening)
-                let page = try await AdminPage(of: worker)
+                let worker = try await programs.serve("worker", "telling", AdminClient.listening)
+                let page = try await AdminClient(of: worker)
                 try await fleet.enqueue([
                     Job(type: NoopParameters.type, key: "k", payload: Array("{}".utf8), replyTo: "reply")
                 ])
@@ -123,8 +77,8 @@ struct AdminTests {
     func dispatcher() async throws {
         try await Isolated.use { place in
             try await ProgramGroup.use(environment: place.environment) { programs in
-                let dispatcher = try await programs.serve("dispatcher", "telling", AdminPage.listening)
-                let page = try await AdminPage(of: dispatcher)
+                let dispatcher = try await programs.serve("dispatcher", "telling", AdminClient.listening)
+                let page = try await AdminClient(of: dispatcher)
                 try await eventually("it to lead") {
                     try await page.health("dispatcher").document["leads"] == .bool(true)
                 }
@@ -148,8 +102,8 @@ struct AdminTests {
             try await ProgramGroup.use(environment: place.environment) { programs in
                 var families: Set<Substring> = []
                 for command in ["worker", "dispatcher"] {
-                    let child = try await programs.serve(command, command, AdminPage.listening)
-                    let lines = try await AdminPage(of: child).get("/metrics").text.split(separator: "\n")
+                    let child = try await programs.serve(command, command, AdminClient.listening)
+                    let lines = try await AdminClient(of: child).get("/metrics").text.split(separator: "\n")
                     let types = lines.filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] }
                     let helps = lines.filter { $0.hasPrefix("# HELP ") }.map { $0.split(separator: " ")[2] }
                     #expect(Set(types).subtracting(helps).isEmpty)
@@ -168,7 +122,7 @@ struct AdminTests {
             try await ProgramGroup.use(environment: place.environment) { programs in
                 let settings = ["GAIA_ADMIN_LISTEN": "0.0.0.0:0", "GAIA_ADMIN_TOKEN": token]
                 let worker = try await programs.serve("worker", "guarded", settings)
-                var page = try await AdminPage(of: worker)
+                var page = try await AdminClient(of: worker)
                 for path in ["/livez", "/readyz"] { try await page.awaitOK(path) }
                 for path in ["/metrics", "/health", "/health/broker", "/readyz?verbose"] {
                     #expect(try await page.get(path).status == 401, "\(path)")
