@@ -13,11 +13,10 @@ package struct PageContext: PageBuilder {
     package var context: PageContext { self }
 
     /// Puts the page into the frame, with the outcome of the action that led here.
-    func show(_ page: WebPage) async throws -> PageResponse {
+    func show(_ page: WebPage, showsActions: Bool) async throws -> PageResponse {
         var page = page
-        // The address has only the id of the action, so a link cannot make the page say something else. Other roles than these
-        // must not read what operators did.
-        if [.viewer, .operator].contains(user.role), let id = Int64(self["done"]) {
+        // The address has only the id of the action, so a link cannot make the page say something else.
+        if showsActions, let id = Int64(self["done"]) {
             page.outcome = try await store.actions(through: id, atMost: 1).first?.outcome.map { ($0, .good) }
         }
         return page.response(site, for: user)

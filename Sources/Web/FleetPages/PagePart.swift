@@ -47,7 +47,9 @@ package struct PageRoute: Sendable {
         page: @escaping @Sendable (PageContext) async throws -> WebPage
     ) {
         (self.path, self.menu, self.roles, post) = (path, menu, roles, nil)
-        get = { try await $0.show(page($0)) }
+        // Other roles must not read what operators did, so their pages never show it.
+        let showsActions = roles.isSubset(of: [.viewer, .operator])
+        get = { try await $0.show(page($0), showsActions: showsActions) }
     }
 
     /// Any other response.

@@ -107,6 +107,22 @@ struct TeacherTests {
         }
     }
 
+    @Test("Without the feature dashboard, the pages of the other features still work")
+    func withoutDashboard() async throws {
+        let settings = ["GAIA_FEATURES_OFF": "dashboard", "GAIA_DASHBOARD_TIMEOUT_MS": "120000"]
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            let school = School(web: web)
+            try await school.store.setClass("7b", teacher: "kim")
+            let (kim, viewer) = try await (school.client("kim", .teacher), school.client("bo", .viewer))
+            #expect(try await kim.get("/").header("Location") == "/class?id=7b")
+            #expect(try await kim.get("/class?id=7b").status == 200)
+            #expect(try await kim.get("/classroom.js").status == 200)
+            #expect(try await viewer.get("/").header("Location") == "/services")
+            let page = try await viewer.get("/services")
+            #expect(page.status == 200 && !page.text.contains("href='/jobs'"))
+        }
+    }
+
     @Test("A class shows queued alerts, those in the teacher's other classes, and its items in natural order")
     func counts() async throws {
         try await School.use { school in

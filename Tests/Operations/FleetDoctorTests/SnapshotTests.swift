@@ -69,7 +69,9 @@ struct SnapshotTests {
             $0.broker?.server = nil
             $0.broker?.alarm = "low on disk"
         },
-        .database(.programUserShared) { $0.fleet?.workers[0].notices = ["api is slow", SubsystemNotice.sharedUser] },
+        .database(.programUserShared) {
+            $0.fleet?.workers = [worker("one", serving: "api", notices: ["api is slow", SubsystemNotice.sharedUser])]
+        },
         .database(.databaseVersion) { $0.server.version = 140_009 },
         .database(.standbyAsynchronous) { $0.standbys = [.init(name: "second", isSynchronous: false)] },
         .database(.databaseStandby) { $0.server.isStandby = true },
@@ -157,11 +159,17 @@ struct SnapshotTests {
 
     private static let needs = Needs(subsystems: ["api", "file"])
 
-    private static func worker(_ name: String, serving subsystem: String, stalledSeconds: Int? = nil) -> WorkerRecord {
+    private static func worker(
+        _ name: String, serving subsystem: String, notices: [String] = [], stalledSeconds: Int? = nil
+    ) -> WorkerRecord {
         WorkerRecord(
-            id: 1, name: name, host: "host", processID: 1, version: "1", state: "live", subsystems: [subsystem], slots: 1,
-            busy: 0, epoch: 1, leaseMilliseconds: 30_000, leaseWholeMilliseconds: 30_000, started: 0, reported: 0, now: 0,
-            load: [.init(name: subsystem, busy: 0, slots: 1, waiting: 1, notices: [], stalledSeconds: stalledSeconds)])
+            id: 1, name: name, host: "host", processID: 1, version: "1", state: "live", subsystems: [subsystem],
+            slots: 1,
+            busy: 0, epoch: 1, leaseMilliseconds: 30_000, leaseWholeMilliseconds: 30_000, started: 0, reported: 0,
+            now: 0,
+            load: [
+                .init(name: subsystem, busy: 0, slots: 1, waiting: 1, notices: notices, stalledSeconds: stalledSeconds)
+            ])
     }
 
     /// It has three nodes, a worker that serves `api`, and a dispatcher.
@@ -199,7 +207,7 @@ struct SnapshotTests {
         var overview = FleetOverview()
         overview.leader = .init(name: "dispatcher", term: 1, sinceSeconds: 1)
         let database = DatabaseState(
-            target: "localhost:5432/gaia", server: .init(version: 150_008), schema: .current(version: 8),
+            target: "localhost:5432/gaia", server: .init(version: 150_008), schema: .current,
             fleet: LedgerSnapshot(overview: overview, workers: [worker("one", serving: "api")]))
         return Deployment(needs: needs, broker: broker, database: database)
     }()
