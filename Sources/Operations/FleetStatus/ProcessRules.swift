@@ -159,12 +159,14 @@ package struct ProcessRules {
                             "check /health/broker of the workers, then restart them", fault: .consumerMissing,
                             place: place))
                 } else if ready > 0 {
+                    // Without any worker, that is the fault.
+                    let fault: Fault? = present.allSatisfy(\.isRelay) ? nil : .queueUnserved
                     let jobs = ready == 1 ? "1 job" : "\(Format.count(ready)) jobs"
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(jobs), but no worker serves \(subsystem).",
                             "start one: gaia worker, or your own service that handles these jobs",
-                            fault: .queueUnserved, place: place))
+                            fault: fault, place: place))
                 }
             }
         }
