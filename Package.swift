@@ -251,6 +251,7 @@ let package = Package(
         drivers.c("CLinux"),
         drivers.library("Digests", ["CCrypto"]),
         drivers.library("DurationText"),
+        drivers.library("JSONText"),
         drivers.library("SystemThreads", ["CLinux", "DurationText"]),
         drivers.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
         drivers.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
@@ -259,7 +260,7 @@ let package = Package(
         subsystems.library("NetworkClient", ["COpenSSL", "Digests", "SystemThreads"], isTestable: true),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
         drivers.library("ProcessRunner", ["CLinux", "SystemThreads"], isTestable: true),
-        subsystems.library("DevTools", ["CLinux", "SystemThreads"], isTestable: true),
+        subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
         subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
         subsystems.library(
             "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
@@ -288,7 +289,7 @@ let package = Package(
 
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
-        engine.library("FleetModel", ["DurationText"]),
+        engine.library("FleetModel", ["DurationText", "JSONText"]),
         engine.library("FleetObservability", ["FleetModel", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
         // Separate, so that a client builds without metrics and tracing.
@@ -359,7 +360,8 @@ let package = Package(
             "APISubsystem",
             ["FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "RootedFiles", metrics, tracing],
             isTestable: true),
-        subsystems.library("FileSubsystem", ["FleetModel", "RootedFiles", "CFiles", metrics], isTestable: true),
+        subsystems.library(
+            "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CFiles", metrics], isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
             ["FleetModel", "NetworkClient", "CurlClient", "RootedFiles", "AddressPolicy", metrics], isTestable: true),
@@ -541,7 +543,9 @@ let package = Package(
 // The simulation runs these targets for minutes, so `./gaia test` optimizes them, although it builds for debugging. Other builds
 // keep them easy to debug.
 if Context.environment["GAIA_OPTIMIZE_SIMULATION"] != nil {
-    let simulated = ["FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests"]
+    let simulated = [
+        "JSONText", "FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests",
+    ]
     for target in package.targets where simulated.contains(target.name) {
         target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
     }

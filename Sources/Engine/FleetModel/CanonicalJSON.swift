@@ -1,4 +1,5 @@
 import Glibc
+import JSONText
 
 /// Converts JSON to a canonical form, so that two payloads can be compared as text. It follows the JSON Canonicalization Scheme
 /// of RFC 8785: no white space, members sorted by the UTF-16 code units of their names, and one spelling for each string and
@@ -33,115 +34,118 @@ public struct InvalidJSON: Error, Sendable, Equatable, CustomStringConvertible {
 ///
 /// It is also the first check of foreign input, before a recursive decoder sees it. It rejects bytes that are not UTF-8, text
 /// that is not JSON, very deep nesting, and duplicate names in an object, which parsers treat differently.
-enum JSONNormalizer {
-    static func text(of bytes: [UInt8], isCanonical: Bool) throws(InvalidJSON) -> String {
-        let result = bytes.withUnsafeBufferPointer { buffer -> Result<String, InvalidJSON> in
-            var reader = Reader(input: buffer, isCanonical: isCanonical)
-            do throws(InvalidJSON) {
-                try reader.document()
-                // This checks the input too: outside of strings all bytes are ASCII, and the bytes of strings are copied.
-                if let text = String(validating: reader.output, as: UTF8.self) { return .success(text) }
-            } catch  where String(validating: buffer, as: UTF8.self) != nil {
-                return .failure(error)
-            } catch {}
-            return .failure(
-                InvalidJSON("the payload is not UTF-8 text; send it as UTF-8, without a byte order mark"))
-        }
-        return try result.get()
-    }
-}
+///
+/// Members are written in the order of the input, and sorted at the end of the object if necessary. So an object that is already
+/// sorted is not copied again.
+struct JSONNormalizer: JSONSink {
+    typealias Failure = InvalidJSON
 
-/// Reads the input once and writes the output at the same time. Members are written in the order of the input, and sorted at the
-/// end of the object if necessary. So an object that is already sorted is not copied again.
-private struct Reader {
-    let input: UnsafeBufferPointer<UInt8>
     /// Whether to rewrite strings and numbers in their canonical spelling. Otherwise they are copied.
-    let isCanonical: Bool
-    var position = 0
-    var output: [UInt8] = []
-    /// The members of all open objects. Those of the innermost object are last.
-    private var members: [Member] = []
-    /// Whether the last string had an escape.
-    private var hasEscape = false
+    private let isCanonical: Bool
+    private var output: [UInt8] = []
+    /// Input that belongs at the end of the output. Copying it in long runs is much faster than copying each token.
+    private var pending = UnsafeBufferPointer<UInt8>(start: nil, count: 0)
+    /// For each open object an empty range, followed by the names of its members with their quotes.
+    private var names: [Range<Int>] = []
+    /// Where the current string or number starts in the output.
+    private var start = 0
 
-    init(input: UnsafeBufferPointer<UInt8>, isCanonical: Bool) {
-        self.input = input
-        self.isCanonical = isCanonical
-        output.reserveCapacity(input.count)
-    }
+    private init(isCanonical: Bool) { self.isCanonical = isCanonical }
 
-    mutating func document() throws(InvalidJSON) {
-        skipSpace()
-        guard position < input.count else { throw InvalidJSON("the payload is empty; send a JSON document") }
-        try value(depth: 0)
-        skipSpace()
-        if position < input.count { throw unexpected("the end of the document") }
-    }
-
-    private mutating func value(depth: Int) throws(InvalidJSON) {
-        guard position < input.count else { throw unexpected("a value") }
-        switch input[position] {
-        case UInt8(ascii: "{"): try object(depth: depth + 1)
-        case UInt8(ascii: "["): try array(depth: depth + 1)
-        case UInt8(ascii: "\""): try string()
-        case UInt8(ascii: "t"): try word("true")
-        case UInt8(ascii: "f"): try word("false")
-        case UInt8(ascii: "n"): try word("null")
-        case UInt8(ascii: "-"), UInt8(ascii: "0")...UInt8(ascii: "9"): try number()
-        default: throw unexpected("a value")
-        }
-    }
-
-    private func checkDepth(_ depth: Int) throws(InvalidJSON) {
-        if depth > CanonicalJSON.depthMax {
-            throw InvalidJSON("the payload nests deeper than \(CanonicalJSON.depthMax) levels; flatten it")
-        }
-    }
-
-    private struct Member {
-        /// Includes the quotes.
-        var name: Range<Int>
-        var whole: Range<Int>
-    }
-
-    private mutating func object(depth: Int) throws(InvalidJSON) {
-        try checkDepth(depth)
-        emitCurrent()
-        skipSpace()
-        if take(UInt8(ascii: "}")) { return }
-        let start = output.count
-        let first = members.count
-        defer { members.removeSubrange(first...) }
-        var (isInOrder, hasEscapes) = (true, false)
-        while true {
-            skipSpace()
-            guard position < input.count, input[position] == UInt8(ascii: "\"") else {
-                throw unexpected("a member name")
+    static func text(of bytes: [UInt8], isCanonical: Bool) throws(InvalidJSON) -> String {
+        var scanner = JSONScanner(JSONNormalizer(isCanonical: isCanonical), depthMax: CanonicalJSON.depthMax)
+        scanner.sink.output.reserveCapacity(bytes.count)
+        do throws(InvalidJSON) {
+            try bytes.withUnsafeBufferPointer { bytes throws(InvalidJSON) in
+                _ = try scanner.feed(bytes)
+                if scanner.isBlank { throw InvalidJSON("the payload is empty; send a JSON document") }
+                try scanner.finish()
+                scanner.sink.flush()
             }
-            let begin = output.count
-            try string()
-            let name = begin..<output.count
-            if isInOrder, members.count > first { isInOrder = precedes(members[members.count - 1].name, name) }
-            hasEscapes = hasEscapes || hasEscape
-            skipSpace()
-            guard take(UInt8(ascii: ":")) else { throw unexpected("':'") }
-            skipSpace()
-            try value(depth: depth)
-            members.append(Member(name: name, whole: begin..<output.count))
-            skipSpace()
-            if take(UInt8(ascii: ",")) { continue }
-            if take(UInt8(ascii: "}")) { break }
-            throw unexpected("',' or '}'")
+        } catch  where String(validating: bytes, as: UTF8.self) == nil {
+            throw InvalidJSON("the payload is not UTF-8 text; send it as UTF-8, without a byte order mark")
         }
-        // In canonical form, equal names have equal bytes, so sorting finds duplicates.
-        if hasEscapes, !isCanonical { try rejectDuplicatesWithEscapes(members[first...]) }
-        if !isInOrder { try reorder(members[first...], from: start) }
+        return String(decoding: scanner.sink.output, as: UTF8.self)
     }
 
-    /// Names that differ only in their escapes are the same name.
-    private func rejectDuplicatesWithEscapes(_ members: ArraySlice<Member>) throws(InvalidJSON) {
-        var seen: Set<[UInt16]> = []
-        for member in members where !seen.insert(units(of: member.name)).inserted { throw duplicate(member.name) }
+    static func failure(_ flaw: JSONFlaw) -> InvalidJSON {
+        switch flaw {
+        case .tooDeep(let depthMax): InvalidJSON("the payload nests deeper than \(depthMax) levels; flatten it")
+        case .unexpected(nil, let offset, let expected, let start) where start == offset:
+            InvalidJSON("the payload is not valid JSON: it ends where \(expected) was expected")
+        case .unexpected(_, _, let expected, let start):
+            InvalidJSON("the payload is not valid JSON: expected \(expected) at byte \(start)")
+        }
+    }
+
+    var wantsText: Bool { true }
+    var isSatisfied: Bool { false }
+
+    @inline(__always) mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) {
+        if let first = pending.baseAddress, first + pending.count == bytes.baseAddress {
+            pending = UnsafeBufferPointer(start: first, count: pending.count + bytes.count)
+        } else {
+            flush()
+            pending = bytes
+        }
+    }
+
+    private mutating func flush() {
+        output.append(contentsOf: pending)
+        pending = UnsafeBufferPointer(start: nil, count: 0)
+    }
+
+    private var position: Int { output.count + pending.count }
+
+    mutating func beginValue(_ kind: JSONKind) {
+        start = position
+        guard kind == .object else { return }
+        if names.isEmpty { names.reserveCapacity(16) }
+        names.append(start..<start)
+    }
+
+    mutating func endValue(_ kind: JSONKind) throws(InvalidJSON) {
+        switch kind {
+        case .object: try endObject()
+        case .string where isCanonical: respellString()
+        case .number where isCanonical: respellNumber()
+        default: break
+        }
+    }
+
+    mutating func beginKey() { start = position }
+
+    mutating func endKey() {
+        if isCanonical { respellString() }
+        names.append(start..<position)
+    }
+
+    // MARK: Objects
+
+    private typealias Member = (name: Range<Int>, whole: Range<Int>)
+
+    private mutating func endObject() throws(InvalidJSON) {
+        // Not a key path: evaluating one here makes the whole pass a third slower.
+        let first = (names.lastIndex { $0.isEmpty } ?? 0) + 1
+        defer { names.removeLast(names.count - first + 1) }
+        guard names.count - first > 1 else { return }
+        flush()
+        // Names that differ only in their escapes are the same name. In canonical form they are equal, and sorting finds them.
+        if !isCanonical, names[first...].contains(where: hasEscape) {
+            var seen: Set<[UInt16]> = []
+            for name in names[first...] where !seen.insert(units(of: name)).inserted { throw duplicate(name) }
+        }
+        if (first + 1..<names.count).allSatisfy({ precedes(names[$0 - 1], names[$0]) }) { return }
+        // A member ends before the next comma, or before the closing brace.
+        let members = (first..<names.count).map { index -> Member in
+            let next = index + 1 < names.count ? names[index + 1].lowerBound : output.count
+            return (names[index], names[index].lowerBound..<next - 1)
+        }
+        try reorder(members, from: names[first].lowerBound)
+    }
+
+    private func hasEscape(_ string: Range<Int>) -> Bool {
+        output.withUnsafeBufferPointer { $0[string].contains(UInt8(ascii: "\\")) }
     }
 
     private func units(of string: Range<Int>) -> [UInt16] { JSONString.units(of: output[string]) }
@@ -151,7 +155,7 @@ private struct Reader {
     }
 
     /// Sorts the members in `output[from...]` and writes them again, with commas and the closing brace.
-    private mutating func reorder(_ members: ArraySlice<Member>, from start: Int) throws(InvalidJSON) {
+    private mutating func reorder(_ members: [Member], from start: Int) throws(InvalidJSON) {
         let sorted: [Member]
         if isCanonical, !members.allSatisfy({ hasOrderOfBytes($0.name) }) {
             let named = members.map { (units: units(of: $0.name), member: $0) }
@@ -194,114 +198,48 @@ private struct Reader {
         output[name].allSatisfy { $0 < 0xEE && $0 != UInt8(ascii: "\\") }
     }
 
-    private mutating func array(depth: Int) throws(InvalidJSON) {
-        try checkDepth(depth)
-        emitCurrent()
-        skipSpace()
-        if take(UInt8(ascii: "]")) { return }
-        while true {
-            skipSpace()
-            try value(depth: depth)
-            skipSpace()
-            if take(UInt8(ascii: ",")) { continue }
-            if take(UInt8(ascii: "]")) { return }
-            throw unexpected("',' or ']'")
-        }
-    }
+    // MARK: Canonical spelling
 
-    // MARK: Strings
-
-    private mutating func string() throws(InvalidJSON) {
-        hasEscape = false
-        var begin = position
-        position += 1
-        while position < input.count {
-            switch input[position] {
-            case UInt8(ascii: "\""):
-                position += 1
-                copy(begin..<position)
-                return
-            case UInt8(ascii: "\\"):
-                hasEscape = true
-                if isCanonical {
-                    copy(begin..<position)
-                    try respellEscape()
-                    begin = position
-                } else {
-                    _ = try escape()
-                }
-            case 0..<0x20: throw unexpected("an escape instead of a control character")
-            default: position += 1
-            }
-        }
-        throw unexpected("the end of a string")
-    }
-
-    /// Reads an escape. Writes the character itself if JSON allows that, or else its shortest escape.
-    private mutating func respellEscape() throws(InvalidJSON) {
-        let unit = try escape()
-        if UTF16.isLeadSurrogate(unit), position < input.count, input[position] == UInt8(ascii: "\\") {
-            let next = position
-            let second = try escape()
-            if UTF16.isTrailSurrogate(second) {
-                output.append(contentsOf: String(decoding: [unit, second], as: UTF16.self).utf8)
-                return
-            }
-            position = next
-        }
+    /// Rewrites the last string. Each character is written as itself if JSON allows that, or else as its shortest escape.
+    private mutating func respellString() {
+        flush()
+        guard hasEscape(start..<output.count) else { return }
+        var units = units(of: start..<output.count)[...]
+        output.removeSubrange((start + 1)...)
         let letters: StaticString = "btn?fr"
-        switch unit {
-        case 0x22, 0x5C: output.append(contentsOf: [UInt8(ascii: "\\"), UInt8(unit)])
-        case 0x08...0x0A, 0x0C, 0x0D:
-            output.append(contentsOf: [UInt8(ascii: "\\"), letters.utf8Start[Int(unit) - 0x08]])
-        case 0..<0x20, 0xD800...0xDFFF:
-            output.append(contentsOf: "\\u".utf8)
-            for shift in [12, 8, 4, 0] { output.append(JSONWriter.digits[Int(unit >> shift & 15)]) }
-        default: output.append(contentsOf: String(decoding: [unit], as: UTF16.self).utf8)
-        }
-    }
-
-    /// Reads an escape and returns its code unit.
-    private mutating func escape() throws(InvalidJSON) -> UInt16 {
-        position += 1
-        guard position < input.count else { throw unexpected("an escape") }
-        let letter = input[position]
-        if letter == UInt8(ascii: "u") {
-            position += 1
-            guard position + 4 <= input.count, let unit = JSONString.unit(input[position..<position + 4]) else {
-                throw unexpected("four hexadecimal digits")
+        while let unit = units.popFirst() {
+            switch unit {
+            case 0xD800...0xDBFF where units.first.map(UTF16.isTrailSurrogate) == true:
+                output.append(contentsOf: String(decoding: [unit, units.removeFirst()], as: UTF16.self).utf8)
+            case 0x22, 0x5C: output.append(contentsOf: [UInt8(ascii: "\\"), UInt8(unit)])
+            case 0x08...0x0A, 0x0C, 0x0D:
+                output.append(contentsOf: [UInt8(ascii: "\\"), letters.utf8Start[Int(unit) - 0x08]])
+            case 0..<0x20, 0xD800...0xDFFF:
+                output.append(contentsOf: "\\u".utf8)
+                for shift in [12, 8, 4, 0] { output.append(JSONWriter.digits[Int(unit >> shift & 15)]) }
+            default: UTF8.encode(Unicode.Scalar(unit) ?? "\u{FFFD}") { output.append($0) }
             }
-            position += 4
-            return unit
         }
-        guard let unit = JSONString.unit(escapedBy: letter) else { throw unexpected("an escape") }
-        position += 1
-        return unit
+        output.append(UInt8(ascii: "\""))
     }
 
-    // MARK: Numbers
-
-    private mutating func number() throws(InvalidJSON) {
-        let begin = position
-        let isNegative = skip(UInt8(ascii: "-"))
-        let whole = try digits(hasLeadingZeros: false)
-        let fraction = skip(UInt8(ascii: ".")) ? try digits() : position..<position
-        var exponent = position..<position
-        if skip(UInt8(ascii: "e")) || skip(UInt8(ascii: "E")) {
-            if !skip(UInt8(ascii: "+")) { _ = skip(UInt8(ascii: "-")) }
-            exponent = exponent.lowerBound + 1..<(try digits().upperBound)
-        }
+    /// Rewrites the last number.
+    private mutating func respellNumber() {
+        flush()
+        let isNegative = output[start] == UInt8(ascii: "-")
+        let first = isNegative ? start + 1 : start
+        let mark = output[first...].firstIndex { $0 | 0x20 == UInt8(ascii: "e") } ?? output.count
+        let point = output[first..<mark].firstIndex(of: UInt8(ascii: ".")) ?? mark
         let isPlain =
-            whole.upperBound == position && whole.count <= Self.wholeDigitsMax
-            && !(isNegative && input[whole.lowerBound] == UInt8(ascii: "0"))
-        if isCanonical, !isPlain,
-            let exponent = exponent.isEmpty ? 0 : Int(String(decoding: input[exponent], as: UTF8.self)),
+            point == output.count && point - first <= Self.wholeDigitsMax
+            && !(isNegative && output[first] == UInt8(ascii: "0"))
+        guard !isPlain,
+            let exponent = mark == output.count ? 0 : Int(String(decoding: output[(mark + 1)...], as: UTF8.self)),
             exponent.magnitude < 1_000_000_000_000_000_000
-        {
-            spell(Array(input[whole]) + Array(input[fraction]), point: whole.count + exponent, isNegative)
-        } else {
-            copy(begin..<position)
-        }
+        else { return }
+        let digits = output[first..<mark].filter { $0 != UInt8(ascii: ".") }
+        output.removeSubrange(start...)
+        spell(digits, point: point - first + exponent, isNegative)
     }
 
     /// The maximum number of digits before the decimal point in a number without an exponent.
@@ -327,65 +265,5 @@ private struct Reader {
             if digits.count > 1 { output += [UInt8(ascii: ".")] + digits[1...] }
             output += "e\(point > 0 ? "+" : "")\(point - 1)".utf8
         }
-    }
-
-    private mutating func digits(hasLeadingZeros: Bool = true) throws(InvalidJSON) -> Range<Int> {
-        let begin = position
-        if !hasLeadingZeros, skip(UInt8(ascii: "0")) { return begin..<position }
-        while position < input.count, (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(input[position]) {
-            position += 1
-        }
-        if position == begin { throw unexpected("a digit") }
-        return begin..<position
-    }
-
-    private mutating func word(_ word: StaticString) throws(InvalidJSON) {
-        let length = word.utf8CodeUnitCount
-        let expected = UnsafeBufferPointer(start: word.utf8Start, count: length)
-        guard position + length <= input.count, input[position..<position + length].elementsEqual(expected) else {
-            throw unexpected("a value")
-        }
-        output.append(contentsOf: expected)
-        position += length
-    }
-
-    private mutating func skipSpace() {
-        while position < input.count {
-            switch input[position] {
-            case 0x20, 0x09, 0x0A, 0x0D: position += 1
-            default: return
-            }
-        }
-    }
-
-    /// Copies input to the output.
-    private mutating func copy(_ range: Range<Int>) {
-        output.append(contentsOf: UnsafeBufferPointer(rebasing: input[range]))
-    }
-
-    /// Copies the current byte to the output.
-    private mutating func emitCurrent() {
-        output.append(input[position])
-        position += 1
-    }
-
-    /// Copies the current byte if it is `byte`.
-    private mutating func take(_ byte: UInt8) -> Bool {
-        guard position < input.count, input[position] == byte else { return false }
-        emitCurrent()
-        return true
-    }
-
-    /// Skips the current byte if it is `byte`.
-    private mutating func skip(_ byte: UInt8) -> Bool {
-        guard position < input.count, input[position] == byte else { return false }
-        position += 1
-        return true
-    }
-
-    private func unexpected(_ wanted: String) -> InvalidJSON {
-        position < input.count
-            ? InvalidJSON("the payload is not valid JSON: expected \(wanted) at byte \(position)")
-            : InvalidJSON("the payload is not valid JSON: it ends where \(wanted) was expected")
     }
 }

@@ -1,3 +1,5 @@
+import JSONText
+
 /// A job or schedule as a JSON object, as read by `gaia enqueue` and by the dispatcher's AMQP and HTTP interfaces:
 ///
 /// ```json

@@ -1,3 +1,5 @@
+import JSONText
+
 /// JSON that is passed on without decoding it. Numbers keep all their digits, and strings keep their escapes.
 ///
 /// ```swift

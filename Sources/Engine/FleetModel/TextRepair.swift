@@ -1,3 +1,5 @@
+import JSONText
+
 extension String {
     /// The text as the ledger stores it: cut, and with U+FFFD for NUL, which PostgreSQL refuses. Texts that come with an outcome are
     /// repaired like this, because refusing them would lose the outcome.

@@ -1,3 +1,5 @@
+import JSONText
+
 /// A job that another job waits for: an entry of `after` in a ``JobDocument``.
 public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
     /// The job, as `SUBSYSTEM/KEY`. It does not have to exist yet.

@@ -1,4 +1,5 @@
 import FoundationEssentials
+import JSONText
 
 /// A part of a message that is still JSON. The receiver decodes it, because only the receiver knows its type.
 package struct JSONSlice: Sendable {
@@ -31,8 +32,8 @@ package struct JSONSlice: Sendable {
     package subscript(member: String) -> JSONSlice? {
         bytes.withUnsafeBufferPointer { buffer in
             var found: Range<Int>?
-            MessageScanner.members(of: buffer, range) { key, value in
-                if buffer[key].elementsEqual(member.utf8) { found = value }
+            _ = JSONParts.split(buffer, range, isObject: true) { key, value in
+                if buffer[key].dropFirst().dropLast().elementsEqual(member.utf8) { found = value }
             }
             return found.map { JSONSlice(bytes, $0) }
         }

@@ -1,3 +1,5 @@
+import JSONText
+
 /// Finds the value at a pointer in each line of NDJSON (one JSON document per line). Blank lines are skipped.
 package struct JSONLines: Sendable {
     /// Limits and options.

@@ -1,5 +1,9 @@
+import JSONText
+
 /// Keeps only the value at a pointer, as compact JSON. If an object has the same name twice, the first one is used.
 struct JSONSelection: JSONSink, Sendable {
+    typealias Failure = DocumentError
+
     private let pointer: JSONPointer
     private let bytesMax: Int
     /// Whether to read to the end of the document after the value was found.
@@ -100,30 +104,22 @@ struct JSONSelection: JSONSink, Sendable {
         return indexes[depth - 1] == pointer.tokens[depth - 1].index
     }
 
-    /// Decodes a string that the scanner has accepted: UTF-8 without quotes and escapes. A lone surrogate becomes U+FFFD.
-    static func unescaped(_ string: [UInt8]) -> [UInt8] {
-        let inner = string.dropFirst().dropLast()
-        guard inner.contains(UInt8(ascii: "\\")) else { return Array(inner) }
-        var units: [UInt16] = []
-        var rest = inner
-        while let escape = rest.firstIndex(of: UInt8(ascii: "\\")) {
-            units.append(contentsOf: String(decoding: rest[..<escape], as: UTF8.self).utf16)
-            let letter = rest[escape + 1]
-            rest = rest[(escape + 2)...]
-            switch letter {
-            case UInt8(ascii: "u"):
-                units.append(UInt16(String(decoding: rest.prefix(4), as: UTF8.self), radix: 16) ?? 0xFFFD)
-                rest = rest.dropFirst(4)
-            case UInt8(ascii: "b"): units.append(0x08)
-            case UInt8(ascii: "f"): units.append(0x0C)
-            case UInt8(ascii: "n"): units.append(0x0A)
-            case UInt8(ascii: "r"): units.append(0x0D)
-            case UInt8(ascii: "t"): units.append(0x09)
-            default: units.append(UInt16(letter))
-            }
+    static func failure(_ flaw: JSONFlaw) -> DocumentError {
+        switch flaw {
+        case .tooDeep(let depthMax):
+            return DocumentError(.tooDeep, "the document is nested more than \(depthMax) levels deep")
+        case .unexpected(nil, let offset, _, _):
+            return DocumentError(.malformed, "the document is incomplete: it ends at byte \(offset)")
+        case .unexpected(let byte?, let offset, _, _):
+            let found = (0x21...0x7E).contains(byte) ? "'\(Unicode.Scalar(byte))'" : "byte 0x" + String(byte, radix: 16)
+            return DocumentError(.malformed, "the document is not valid JSON: unexpected \(found) at byte \(offset)")
         }
-        units.append(contentsOf: String(decoding: rest, as: UTF8.self).utf16)
-        return Array(String(decoding: units, as: UTF16.self).utf8)
+    }
+
+    /// Decodes a string that the scanner has accepted: UTF-8 without quotes and escapes. A lone surrogate becomes U+FFFD.
+    private static func unescaped(_ string: [UInt8]) -> [UInt8] {
+        guard string.contains(UInt8(ascii: "\\")) else { return Array(string.dropFirst().dropLast()) }
+        return Array(String(decoding: JSONString.units(of: string[...]), as: UTF16.self).utf8)
     }
 }
 

@@ -1,10 +1,13 @@
 /// The kinds of JSON values.
-package enum JSONKind: String, Sendable, Codable {
+@usableFromInline package enum JSONKind: String, Sendable, Codable {
     case object, array, string, number, boolean, null
 }
 
 /// Receives the events of a ``JSONScanner``.
-protocol JSONSink {
+@usableFromInline package protocol JSONSink {
+    associatedtype Failure: Error
+    /// The error to throw for an invalid document.
+    static func failure(_ flaw: JSONFlaw) -> Failure
     /// Whether the scanner should call `text` now.
     var wantsText: Bool { get }
     /// Whether the rest of the document is not needed.
@@ -12,52 +15,63 @@ protocol JSONSink {
     /// Before the first byte of a value.
     mutating func beginValue(_ kind: JSONKind)
     /// After its last byte.
-    mutating func endValue(_ kind: JSONKind)
+    mutating func endValue(_ kind: JSONKind) throws(Failure)
     /// Before the opening quote of a member's name, and after its closing one.
     mutating func beginKey()
     mutating func endKey()
     /// The document's bytes, in pieces, without the white space between tokens.
-    mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) throws(DocumentError)
+    mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) throws(Failure)
+}
+
+/// Why a ``JSONScanner`` rejects a document.
+@usableFromInline package enum JSONFlaw {
+    case tooDeep(depthMax: Int)
+    /// - Parameters:
+    ///   - byte: the byte at `offset`; nil if the document ends there.
+    ///   - expected: what JSON needs at `start`, such as "a digit". In a word or an escape, that is before `offset`.
+    case unexpected(byte: UInt8?, offset: Int, expected: String, start: Int)
 }
 
 /// Scans JSON (RFC 8259) in pieces, which can end anywhere. It remembers only the kind of each open container.
-struct JSONScanner<Sink: JSONSink & Sendable>: Sendable {
-    private enum State: Sendable {
+///
+/// It is inlinable, so that the compiler specializes it for the sinks of other modules.
+@usableFromInline package struct JSONScanner<Sink: JSONSink> {
+    @usableFromInline enum State: Sendable {
         case value, valueOrEnd, keyOrEnd, key, colon, commaOrEnd, over
         case string, escape, hexadecimal, character
         case minus, zero, integer, point, fraction, exponent, exponentSign, exponentDigits
         case word
     }
 
-    var sink: Sink
+    @usableFromInline package var sink: Sink
     /// Bytes read before the current piece.
-    private(set) var offset = 0
-    private var state = State.value
+    @usableFromInline package var offset = 0
+    @usableFromInline var state = State.value
     /// Whether the current string is a member's name.
-    private var isKey = false
+    @usableFromInline var isKey = false
     /// The kind of the current scalar.
-    private var kind = JSONKind.null
-    private var word: StaticString = "null"
+    @usableFromInline var kind = JSONKind.null
+    @usableFromInline var word: StaticString = "null"
     /// In an escape or a character: bytes still to read. In a word: bytes read.
-    private var count = 0
+    @usableFromInline var count = 0
     /// Valid values for the next byte of a multi-byte character.
-    private var continuation: ClosedRange<UInt8> = 0x80...0xBF
+    @usableFromInline var continuation: ClosedRange<UInt8> = 0x80...0xBF
     /// For each open container, whether it is an object.
-    private var containers: [Bool] = []
-    private let depthMax: Int
+    @usableFromInline var containers: [Bool] = []
+    @usableFromInline let depthMax: Int
 
-    init(_ sink: Sink, depthMax: Int) {
+    @inlinable package init(_ sink: Sink, depthMax: Int) {
         self.sink = sink
         self.depthMax = depthMax
     }
 
     /// Whether only white space has been read so far.
-    var isBlank: Bool { state == .value && containers.isEmpty }
+    @inlinable package var isBlank: Bool { state == .value && containers.isEmpty }
 
     /// Reads a piece.
     ///
     /// - Returns: true if the sink needs no more.
-    mutating func feed(_ bytes: UnsafeBufferPointer<UInt8>) throws(DocumentError) -> Bool {
+    @inlinable package mutating func feed(_ bytes: UnsafeBufferPointer<UInt8>) throws(Sink.Failure) -> Bool {
         var position = 0
         while position < bytes.count {
             let begin = position
@@ -65,17 +79,17 @@ struct JSONScanner<Sink: JSONSink & Sendable>: Sendable {
             case .string, .escape, .hexadecimal, .character:
                 let isWhole = try string(bytes, &position)
                 try tell(bytes, begin..<position)
-                if isWhole { endString() }
+                if isWhole { try endString() }
             case .minus, .zero, .integer, .point, .fraction, .exponent, .exponentSign, .exponentDigits:
                 while position < bytes.count, try number(bytes[position], position) { position += 1 }
                 try tell(bytes, begin..<position)
-                if position < bytes.count { endScalar() }
+                if position < bytes.count { try endScalar() }
             case .word:
                 guard bytes[position] == word.utf8Start[count] else { throw unexpected(bytes[position], position) }
                 count += 1
                 position += 1
                 try tell(bytes, begin..<position)
-                if count == word.utf8CodeUnitCount { endScalar() }
+                if count == word.utf8CodeUnitCount { try endScalar() }
             default:
                 Self.skipSpace(bytes, &position)
                 guard position < bytes.count else { break }
@@ -92,27 +106,39 @@ struct JSONScanner<Sink: JSONSink & Sendable>: Sendable {
     }
 
     /// Call this at the end of the document.
-    mutating func finish() throws(DocumentError) {
+    @inlinable package mutating func finish() throws(Sink.Failure) {
         switch state {
-        case .zero, .integer, .fraction, .exponentDigits: endScalar()
+        case .zero, .integer, .fraction, .exponentDigits: try endScalar()
         default: break
         }
-        guard state == .over else {
-            throw DocumentError(.malformed, "the document is incomplete: it ends at byte \(offset)")
-        }
+        guard state == .over else { throw unexpected(nil, 0) }
     }
 
-    private mutating func tell(_ bytes: UnsafeBufferPointer<UInt8>, _ range: Range<Int>) throws(DocumentError) {
+    @inlinable @inline(__always) mutating func tell(_ bytes: UnsafeBufferPointer<UInt8>, _ range: Range<Int>)
+        throws(Sink.Failure)
+    {
         if sink.wantsText, !range.isEmpty { try sink.text(UnsafeBufferPointer(rebasing: bytes[range])) }
     }
 
-    private func unexpected(_ byte: UInt8, _ position: Int) -> DocumentError {
-        let found = (0x21...0x7E).contains(byte) ? "'\(Unicode.Scalar(byte))'" : "byte 0x" + String(byte, radix: 16)
-        return DocumentError(
-            .malformed, "the document is not valid JSON: unexpected \(found) at byte \(offset + position)")
+    @usableFromInline func unexpected(_ byte: UInt8?, _ position: Int) -> Sink.Failure {
+        let expected =
+            switch state {
+            case .value, .valueOrEnd, .word: "a value"
+            case .keyOrEnd, .key: "a member name"
+            case .colon: "':'"
+            case .commaOrEnd: containers.last == true ? "',' or '}'" : "',' or ']'"
+            case .over: "the end of the document"
+            case .string, .character: byte == nil ? "the end of a string" : "an escape instead of a control character"
+            case .escape: "an escape"
+            case .hexadecimal: "four hexadecimal digits"
+            case .minus, .zero, .integer, .point, .fraction, .exponent, .exponentSign, .exponentDigits: "a digit"
+            }
+        let offset = offset + position
+        let start = offset - (state == .word ? count : state == .hexadecimal ? 4 - count : 0)
+        return Sink.failure(.unexpected(byte: byte, offset: offset, expected: expected, start: start))
     }
 
-    private static func skipSpace(_ bytes: UnsafeBufferPointer<UInt8>, _ position: inout Int) {
+    @inlinable static func skipSpace(_ bytes: UnsafeBufferPointer<UInt8>, _ position: inout Int) {
         while position < bytes.count {
             switch bytes[position] {
             case 0x20, 0x0A, 0x0D, 0x09: position += 1
@@ -122,12 +148,14 @@ struct JSONScanner<Sink: JSONSink & Sendable>: Sendable {
     }
 }
 
+extension JSONScanner: Sendable where Sink: Sendable {}
+
 // MARK: Structure
 
 extension JSONScanner {
-    private mutating func structure(
+    @inlinable @inline(__always) mutating func structure(
         _ bytes: UnsafeBufferPointer<UInt8>, _ position: Int
-    ) throws(DocumentError) {
+    ) throws(Sink.Failure) {
         let byte = bytes[position]
         switch state {
         case .value, .valueOrEnd:
@@ -156,26 +184,24 @@ extension JSONScanner {
         try tell(bytes, position..<position + 1)
     }
 
-    private mutating func open(_ kind: JSONKind, then next: State) throws(DocumentError) {
-        guard containers.count < depthMax else {
-            throw DocumentError(.tooDeep, "the document is nested more than \(depthMax) levels deep")
-        }
+    @inlinable mutating func open(_ kind: JSONKind, then next: State) throws(Sink.Failure) {
+        guard containers.count < depthMax else { throw Sink.failure(.tooDeep(depthMax: depthMax)) }
         sink.beginValue(kind)
         containers.append(kind == .object)
         state = next
     }
 
-    private mutating func close(
+    @inlinable mutating func close(
         _ kind: JSONKind, _ bytes: UnsafeBufferPointer<UInt8>, _ position: Int
-    ) throws(DocumentError) {
+    ) throws(Sink.Failure) {
         // The closing bracket belongs to the container's text.
         try tell(bytes, position..<position + 1)
         containers.removeLast()
         state = containers.isEmpty ? .over : .commaOrEnd
-        sink.endValue(kind)
+        try sink.endValue(kind)
     }
 
-    private mutating func beginScalar(_ byte: UInt8, _ position: Int) throws(DocumentError) {
+    @inlinable @inline(__always) mutating func beginScalar(_ byte: UInt8, _ position: Int) throws(Sink.Failure) {
         func begin(_ text: StaticString, _ wordKind: JSONKind) {
             (kind, state, word, count) = (wordKind, .word, text, 1)
         }
@@ -193,13 +219,13 @@ extension JSONScanner {
         sink.beginValue(kind)
     }
 
-    private mutating func endScalar() {
+    @inlinable mutating func endScalar() throws(Sink.Failure) {
         state = containers.isEmpty ? .over : .commaOrEnd
-        sink.endValue(kind)
+        try sink.endValue(kind)
     }
 
     /// - Returns: whether the byte belongs to the number.
-    private mutating func number(_ byte: UInt8, _ position: Int) throws(DocumentError) -> Bool {
+    @inlinable mutating func number(_ byte: UInt8, _ position: Int) throws(Sink.Failure) -> Bool {
         switch (state, byte) {
         case (.integer, UInt8(ascii: "0")...UInt8(ascii: "9")), (.fraction, UInt8(ascii: "0")...UInt8(ascii: "9")),
             (.exponentDigits, UInt8(ascii: "0")...UInt8(ascii: "9")):
@@ -227,9 +253,9 @@ extension JSONScanner {
     /// Continues reading a string.
     ///
     /// - Returns: whether the closing quote has been read.
-    private mutating func string(
+    @inlinable mutating func string(
         _ bytes: UnsafeBufferPointer<UInt8>, _ position: inout Int
-    ) throws(DocumentError) -> Bool {
+    ) throws(Sink.Failure) -> Bool {
         while position < bytes.count {
             if state == .string {
                 position = Self.plainEnd(bytes, position)
@@ -246,7 +272,7 @@ extension JSONScanner {
     }
 
     /// The end of the run of plain ASCII from `start` on. Most strings consist only of such bytes, so it checks eight at a time.
-    private static func plainEnd(_ bytes: UnsafeBufferPointer<UInt8>, _ start: Int) -> Int {
+    @inlinable static func plainEnd(_ bytes: UnsafeBufferPointer<UInt8>, _ start: Int) -> Int {
         var position = start
         let raw = UnsafeRawBufferPointer(bytes)
         let (ones, highs): (UInt64, UInt64) = (0x0101_0101_0101_0101, 0x8080_8080_8080_8080)
@@ -269,17 +295,17 @@ extension JSONScanner {
         return position
     }
 
-    private mutating func endString() {
+    @inlinable mutating func endString() throws(Sink.Failure) {
         if isKey {
             state = .colon
             sink.endKey()
         } else {
-            endScalar()
+            try endScalar()
         }
     }
 
     /// Checks escapes and multi-byte characters (RFC 3629: no surrogates, no overlong forms, nothing above U+10FFFF).
-    private mutating func special(_ byte: UInt8, _ position: Int) throws(DocumentError) {
+    @inlinable mutating func special(_ byte: UInt8, _ position: Int) throws(Sink.Failure) {
         func character(_ left: Int, _ next: ClosedRange<UInt8>) {
             (state, count, continuation) = (.character, left, next)
         }
