@@ -147,7 +147,7 @@ let featureTargets: [Target] = [
 
     features.library(
         "GatewayFeature",
-        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux"]
+        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux", "Spawning"]
             + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
         texts: ["openapi.json", "haproxy.cfg"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
@@ -253,13 +253,14 @@ let package = Package(
         drivers.library("DurationText"),
         drivers.library("JSONText"),
         drivers.library("SystemThreads", ["CLinux", "DurationText"]),
+        drivers.library("Spawning", ["CLinux", "SystemThreads"]),
         drivers.library("AMQPClient", ["CRabbitMQ", "SystemThreads", deque, log]),
         drivers.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
         drivers.library("AddressPolicy"),
         drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque]),
         subsystems.library("NetworkClient", ["COpenSSL", "Digests", "SystemThreads"], isTestable: true),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
-        drivers.library("ProcessRunner", ["CLinux", "SystemThreads"], isTestable: true),
+        drivers.library("ProcessRunner", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
         subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
         subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
         subsystems.library(
@@ -442,7 +443,7 @@ let package = Package(
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
         lab.c("CClockShift"),
-        lab.library("FleetStack", ["CLinux", "SystemThreads"]),
+        lab.library("FleetStack", ["CLinux", "Spawning", "SystemThreads"]),
         lab.library(
             "FleetLab",
             process + hummingbird + ["FleetCommands", "FleetConfiguration", "FleetStack", arguments]),

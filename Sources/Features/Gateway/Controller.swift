@@ -2,6 +2,7 @@ import FleetStore
 import FoundationEssentials
 import Glibc
 import Logging
+import Spawning
 
 /// Makes the files and the running HAProxy match a state. Each round asks HAProxy what it has, so it repairs an interrupted one.
 final class Controller {
@@ -9,7 +10,7 @@ final class Controller {
     private let logger: Logger
     private let directory: PrivateDirectory
     private let socket: MasterSocket
-    private let account: HAProxyProcess.Account?
+    private let account: Account?
 
     private var process: HAProxyProcess?
     /// What `haproxy.cfg` has, and what that was made from.
@@ -173,7 +174,7 @@ final class Controller {
             return logger.info("adopted the running HAProxy")
         }
         let isEmbedded = configuration.isEmbedded
-        let child = try await HAProxyProcess.start(
+        let child = try HAProxyProcess.start(
             ["-W", "-S", "\(socket.path),mode,600", "-f", "\(directory.path)/haproxy.cfg"], in: directory.path,
             output: isEmbedded ? -1 : STDOUT_FILENO, errors: isEmbedded ? -1 : STDERR_FILENO, endsWithUs: isEmbedded)
         process = child

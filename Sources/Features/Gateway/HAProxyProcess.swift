@@ -3,22 +3,17 @@ import FoundationEssentials
 import Glibc
 import NIOCore
 import NIOPosix
+import Spawning
 
 /// A process of HAProxy that this controller or an earlier one has started.
 package final class HAProxyProcess: Sendable {
-    typealias Account = (user: uid_t, group: gid_t)
-
     /// The path of the program; nil if it is not installed.
     package static let executable: String? =
         "\(ProcessInfo.processInfo.environment["PATH"] ?? ""):/usr/local/sbin:/usr/sbin".split(separator: ":")
         .map { "\($0)/haproxy" }.first { $0.hasPrefix("/") && access($0, X_OK) == 0 }
 
     /// The user that handles the traffic if we are root.
-    static let account: Account? = {
-        guard geteuid() == 0 else { return nil }
-        var found = gaia_account()
-        return gaia_account_find("haproxy", &found) == 1 ? (found.user, found.group) : (65_534, 65_534)
-    }()
+    static let account = Account.canChange ? Account(name: "haproxy") ?? Account(id: 65_534, sharedGroup: nil) : nil
 
     private let id: pid_t
     /// Unlike the id, it never refers to another process.
@@ -34,30 +29,18 @@ package final class HAProxyProcess: Sendable {
 
     static func start(
         _ arguments: [String], in directory: String, output: Int32, errors: Int32, endsWithUs: Bool
-    ) async throws -> HAProxyProcess {
+    ) throws -> HAProxyProcess {
         guard let executable else {
             throw GatewayError("HAProxy is not installed; run 'apt-get install haproxy', or set gateway.socket")
         }
-        // The parent-death signal comes when the starting thread ends, and an event loop's thread never does.
-        return try await MultiThreadedEventLoopGroup.singleton.next().submit {
-            let texts = ([directory, executable] + arguments).map { strdup($0) } + [nil]
-            defer { for text in texts { free(text) } }
-            var failure = gaia_spawn_failure()
-            let id = texts.withUnsafeBufferPointer { texts -> pid_t in
-                guard let first = texts.baseAddress, let path = texts[1] else { return -1 }
-                // The environment is empty: ours has passwords.
-                var request = gaia_spawn_request(
-                    executable: path, executable_descriptor: -1, is_script: false, arguments: first + 1,
-                    environment: first + (texts.count - 1), directory: texts[0], directory_descriptor: -1,
-                    standard_input: -1, standard_output: output, standard_error: errors, own_session: true,
-                    parent_death_signal: endsWithUs ? SIGKILL : 0, switch_user: false, user: 0, group: 0, groups: nil,
-                    group_count: 0, limits: nil, no_new_privileges: false, own_domain: false, file_mode_mask: 0o077,
-                    niceness: 0, oom_score_adjustment: 0)
-                return gaia_spawn(&request, &failure)
-            }
-            guard id > 0 else { throw GatewayError(failed: "start \(executable)", failure.error) }
-            return try HAProxyProcess(adopting: id)
-        }.get()
+        // The environment is empty: ours has passwords.
+        var child = ChildDescription(
+            executable: executable, arguments: arguments, environment: [:], directory: directory, ownSession: true,
+            parentDeathSignal: endsWithUs ? SIGKILL : 0, account: nil)
+        (child.output, child.error, child.fileModeMask) = (output, errors, 0o077)
+        let id: pid_t
+        do { id = try child.spawn() } catch { throw GatewayError(failed: "start \(executable)", error.code) }
+        return try HAProxyProcess(adopting: id)
     }
 
     var hasEnded: Bool {

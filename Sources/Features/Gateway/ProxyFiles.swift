@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import FoundationEssentials
+import Spawning
 
 /// Fills in the template `haproxy.cfg`. Does no I/O. The tables' constraints keep the texts from the database safe to insert.
 struct ProxyFiles {
@@ -8,7 +9,7 @@ struct ProxyFiles {
     /// In the order in which they are tried. Number 0 is for the built-in routes.
     private let routes: [(number: Int, route: GatewayRoute)]
     private let pems: [String: Data]
-    private let account: HAProxyProcess.Account?
+    private let account: Account?
 
     private(set) var text = ""
     /// Changes only with what needs a reload.
@@ -17,7 +18,7 @@ struct ProxyFiles {
     /// - Parameter pems: the certificate and the public keys, by their paths in the settings.
     init(
         _ configuration: GatewayConfiguration, _ state: GatewayState, pems: [String: Data],
-        account: HAProxyProcess.Account?
+        account: Account?
     ) {
         (self.configuration, self.pems, self.account) = (configuration, pems, account)
         func rank(_ route: GatewayRoute) -> Int { route.prefix.utf8.count * 2 + (route.host == nil ? 0 : 1) }
@@ -60,8 +61,8 @@ struct ProxyFiles {
         case "directory": configuration.directory
         // Our child runs in the directory. Its user may have no access to the directories above.
         case "sockets": configuration.startsHAProxy ? "unix@" : "unix@\(configuration.directory)/"
-        case "user": account.map { lines(["uid \($0.user)", "gid \($0.group)"]) } ?? ""
-        case "owner": account.map { "mode 600 uid \($0.user)" } ?? "mode 600"
+        case "user": account.map { lines(["uid \($0.userID)", "gid \($0.groupID)"]) } ?? ""
+        case "owner": account.map { "mode 600 uid \($0.userID)" } ?? "mode 600"
         case "listen": configuration.listen
         case "tls": settings.tlsFile.map { "ssl crt \(copy(of: $0)) alpn h2,http/1.1" } ?? ""
         case "scheme": configuration.scheme

@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// What a broker's directory stores between starts.
 struct BrokerRecord: PrivateServerRecord {

@@ -2,6 +2,7 @@ import CLinux
 import Dispatch
 import FoundationEssentials
 import Glibc
+import Spawning
 import Synchronization
 
 /// A child process.
@@ -83,7 +84,7 @@ package final class ChildProcess: Sendable {
     ) throws -> ChildProcess {
         var account: Account?
         if let user {
-            account = try Account(name: user)
+            account = Account(name: user)
             if account == nil {
                 throw StackError(.startFailed, "Cannot run \(executable) as \(user): there is no such user.")
             }
@@ -131,7 +132,7 @@ package final class ChildProcess: Sendable {
         }
 
         do {
-            let processID = try Spawner.shared.spawn(description)
+            let processID = try spawn(description)
             let child = ChildProcess(processID: processID, executable: description.executable)
             try child.watch(reading)
             return child
@@ -141,6 +142,13 @@ package final class ChildProcess: Sendable {
                 close(reading.error)
             }
             throw error
+        }
+    }
+
+    private static func spawn(_ child: ChildDescription) throws -> Int32 {
+        do { return try child.spawn() } catch {
+            let reason = "\(errorText(error.code)) (errno \(error.code)) while \(error.action)"
+            throw StackError(.startFailed, "Cannot start \(child.executable): \(reason).")
         }
     }
 

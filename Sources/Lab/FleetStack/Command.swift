@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// A program to run until it ends.
 struct Command: Sendable {

@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// What a database's directory stores between starts.
 struct DatabaseRecord: PrivateServerRecord {

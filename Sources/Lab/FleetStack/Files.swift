@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// A file's text. Also for /proc, whose files have no size.
 func readText(_ path: String) throws -> String {
@@ -26,7 +27,7 @@ func writeFile(_ path: String, _ text: String, mode: mode_t, owner: Account? = n
     let descriptor = open(draft, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0o600)
     guard descriptor >= 0 else { throw systemError("Cannot create \(draft)") }
     defer { close(descriptor) }
-    if let owner, fchown(descriptor, owner.user, owner.group) != 0 { throw systemError("Cannot chown \(draft)") }
+    if let owner, fchown(descriptor, owner.userID, owner.groupID) != 0 { throw systemError("Cannot chown \(draft)") }
     var rest = Array(text.utf8)[...]
     while !rest.isEmpty {
         let count = rest.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) }
@@ -43,7 +44,7 @@ func writeFile(_ path: String, _ text: String, mode: mode_t, owner: Account? = n
 /// Creates a directory if it does not exist, and sets its mode and owner.
 func makeDirectory(_ path: String, mode: mode_t, owner: Account? = nil) throws {
     guard mkdir(path, mode) == 0 || errno == EEXIST else { throw systemError("Cannot create \(path)") }
-    if let owner, lchown(path, owner.user, owner.group) != 0 { throw systemError("Cannot chown \(path)") }
+    if let owner, lchown(path, owner.userID, owner.groupID) != 0 { throw systemError("Cannot chown \(path)") }
     guard chmod(path, mode) == 0 else { throw systemError("Cannot chmod \(path)") }
 }
 

@@ -1,4 +1,5 @@
 import Glibc
+import Spawning
 
 /// Erlang's port mapper (epmd), run in the foreground for one broker or one cluster. With it, nodes find each other's ports, so
 /// the nodes of a cluster share one.

@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// A private RabbitMQ cluster: several nodes on the loopback address. Each is a ``PrivateBroker`` that can be killed, paused,
 /// stopped and started again on its own.

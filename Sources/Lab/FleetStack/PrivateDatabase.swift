@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// A private PostgreSQL server with one database, `gaia`.
 ///

@@ -1,4 +1,5 @@
 import Glibc
+import Spawning
 
 /// The options that all private servers have.
 protocol PrivateServerOptions: Sendable {

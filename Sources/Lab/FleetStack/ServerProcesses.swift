@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 import Synchronization
 
 /// The processes of one server, and the file in its directory that records them.

@@ -1,5 +1,6 @@
 import FoundationEssentials
 import Glibc
+import Spawning
 
 /// The directory with the files of one server or one stack.
 ///
@@ -90,7 +91,7 @@ struct StateDirectory: Sendable {
             var status = stat()
             guard stat(step, &status) == 0 else { throw systemError("Cannot read the attributes of \(step)") }
             let mayPass: mode_t =
-                if status.st_uid == account.user {
+                if status.st_uid == account.userID {
                     0o100
                 } else if account.groups.contains(status.st_gid) {
                     0o010

@@ -1,4 +1,5 @@
 import Glibc
+import Spawning
 
 /// Certificates for tests: a certificate authority, a server certificate for the loopback names, and a client certificate.
 struct TestAuthority: Sendable {
@@ -27,7 +28,7 @@ struct TestAuthority: Sendable {
                 + Self.options + ["-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=keyCertSign"]
         )
         try await issue(openssl, "server", names: "DNS:localhost,IP:127.0.0.1,IP:::1", use: "serverAuth")
-        if let serverAccount, chown(serverKey, serverAccount.user, serverAccount.group) != 0 {
+        if let serverAccount, chown(serverKey, serverAccount.userID, serverAccount.groupID) != 0 {
             throw systemError("Cannot chown \(serverKey)")
         }
         // Must be the last one, because the check above uses it to see that all exist.

@@ -14,7 +14,9 @@
 ///  all of them ──▶ Readiness (one thread, epoll): resumes tasks when their socket is ready, or at their deadline
 /// ```
 ///
-/// Why its own DNS client: callers need the TTL of an answer, and `getaddrinfo` does not return it.
+/// Why its own DNS client: callers need the TTL of an answer, and `getaddrinfo` does not return it. c-ares 1.18, the
+/// version in Debian 12, returns it only for addresses. It also accepts forged replies that the tests require us to ignore: one
+/// without the response bit, and one that changes the case of the name. Its parser accepts names of more than 255 bytes.
 ///
 /// Pure code parses the wire format, because all of it is untrusted; see ``DNSName`` and `DNSReader`.
 package enum NetworkClient {}

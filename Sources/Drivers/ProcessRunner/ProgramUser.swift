@@ -1,42 +1,7 @@
 import CLinux
 import Glibc
+@_exported import Spawning
 import Synchronization
-
-/// A user that a process can run as, with its groups.
-package struct Account: Sendable {
-    let account: gaia_account
-
-    /// Nil if there is no such user, or if its groups cannot be read.
-    package init?(name: String) {
-        var account = gaia_account()
-        guard gaia_account_find(name, &account) == 1 else { return nil }
-        self.account = account
-    }
-
-    /// A user without an entry in the user database.
-    ///
-    /// - Parameters:
-    ///   - id: user id, and also the id of its primary group.
-    ///   - sharedGroup: another group, which other users are in too. Files that the process creates are then writable for its
-    ///     groups.
-    init(id: UInt32, sharedGroup: UInt32?) {
-        var account = gaia_account()
-        (account.user, account.group) = (id, id)
-        if let sharedGroup {
-            account.groups.0 = sharedGroup
-            account.group_count = 1
-            account.file_mode_mask = 0o002
-        }
-        self.account = account
-    }
-
-    package var userID: UInt32 { account.user }
-    /// Its primary group.
-    package var groupID: UInt32 { account.group }
-
-    /// Whether this process can start programs as another user.
-    package static var canChange: Bool { geteuid() == 0 }
-}
 
 /// The user that programs run as.
 ///
