@@ -10,11 +10,16 @@ package struct BrokerDefinitions: Sendable {
     /// The prefix of the user names. It allows several fleets to share a broker.
     package var userPrefix: String
     package var subsystems: [String]
+    /// What the features add to the topology. `gaia web` can read their queues.
+    package var additions: AMQPTopology
 
-    package init(virtualHost: String = "gaia", userPrefix: String = "gaia", subsystems: [String]) {
+    package init(
+        virtualHost: String = "gaia", userPrefix: String = "gaia", subsystems: [String], additions: AMQPTopology
+    ) {
         self.virtualHost = virtualHost
         self.userPrefix = userPrefix
         self.subsystems = subsystems
+        self.additions = additions
     }
 
     /// A broker user with only the permissions that it needs.
@@ -45,11 +50,14 @@ package struct BrokerDefinitions: Sendable {
         }
 
         /// The queues that the role can consume from.
-        package var read: String {
-            switch self {
+        ///
+        /// - Parameter added: the queues of features. Their names must begin with `gaia.`.
+        package func read(added: [String]) -> String {
+            let others = added.map { $0.trimmingPrefix("gaia.").replacing(".", with: "[.]") + "|" }.joined()
+            return switch self {
             case .worker: "^gaia[.]jobs[.].+$"
             case .dispatcher: "^gaia[.](enqueue|unroutable)$"
-            case .web: "^gaia[.](live|(jobs|wait)[.].+)$"
+            case .web: "^gaia[.](\(others)(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues
             case .monitor: Self.nothing
             case .operator: "^gaia[.](dead|unroutable)$"
@@ -68,9 +76,11 @@ package struct BrokerDefinitions: Sendable {
 
     package func user(_ role: Role) -> String { "\(userPrefix)-\(role.rawValue)" }
 
+    package func read(_ role: Role) -> String { role.read(added: additions.queues.map(\.name)) }
+
     /// Virtual host, policies, exchanges, queues and bindings.
     package var topology: String {
-        let topology = FleetBroker.topology(subsystems: subsystems, live: true)
+        let topology = FleetBroker.topology(subsystems: subsystems).adding(additions)
         let host = JSONValue.string(virtualHost)
         return Self.document([
             ("vhosts", [.object(["name": .string(virtualHost)])]),
@@ -138,7 +148,7 @@ package struct BrokerDefinitions: Sendable {
                     .object([
                         "user": .string(user(role)), "vhost": .string(virtualHost),
                         "configure": .string(role.configure), "write": .string(role.write),
-                        "read": .string(role.read),
+                        "read": .string(read(role)),
                     ])
                 }
             ),

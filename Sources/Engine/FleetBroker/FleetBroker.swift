@@ -20,8 +20,6 @@ package enum FleetBroker {
     package static let jobsExchange = "gaia.jobs"
     package static let resultsExchange = "gaia.results"
     package static let eventsExchange = "gaia.events"
-    /// A stream that keeps all events for a while. `gaia web` gives them to its clients.
-    package static let liveStream = "gaia.live"
     /// Dead letters: messages that no worker can run. Their headers have the reason.
     package static let deadExchange = "gaia.dead"
     package static let deadQueue = "gaia.dead"

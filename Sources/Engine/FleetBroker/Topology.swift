@@ -3,9 +3,7 @@ import FleetModel
 
 extension FleetBroker {
     /// All exchanges, queues and bindings of the fleet, with queues for these subsystems. It can be declared repeatedly.
-    ///
-    /// - Parameter live: whether to include ``liveStream``, which only `gaia web` needs.
-    package static func topology(subsystems: some Sequence<String>, live: Bool = false) -> AMQPTopology {
+    package static func topology(subsystems: some Sequence<String>) -> AMQPTopology {
         var topology = AMQPTopology()
         topology.exchanges = [
             AMQPExchange(
@@ -38,18 +36,8 @@ extension FleetBroker {
             }
             topology.queues.append(AMQPQueue(name: parkedQueue(subsystem), arguments: returningToJobs))
         }
-        if live {
-            topology.queues.append(AMQPQueue(name: liveStream, arguments: stream))
-            topology.bindings.append(AMQPBinding(queue: liveStream, exchange: eventsExchange, routingKey: "#"))
-        }
         return topology
     }
-
-    /// The broker deletes only whole segment files, so they are small.
-    private static let stream: [String: AMQPValue] = [
-        "x-queue-type": .string("stream"), "x-max-age": .string("24h"), "x-max-length-bytes": .int(1 << 30),
-        "x-stream-max-segment-size-bytes": .int(8 << 20),
-    ]
 
     private static let quorum: [String: AMQPValue] = ["x-queue-type": .string("quorum")]
 

@@ -14,7 +14,7 @@ package enum RequiredRole {
         let (isQueue, name) = (match.1 == "queue", String(match.2))
         let may = BrokerDefinitions.Role.allCases.filter { role in
             // For a queue, compare the read permission: every role that can declare a queue can also read it.
-            matches(isQueue ? role.read : isSetup ? role.configure : role.write, name)
+            matches(isQueue ? role.read(added: []) : isSetup ? role.configure : role.write, name)
         }
         // The role with the fewest permissions.
         guard let role = may.first(where: { $0 != .admin }) ?? may.first else { return nil }

@@ -91,9 +91,11 @@ package struct Features: Sendable {
         try await [NoopParameters.definition] + factories.withDefinitions(settings) { $0 } + on.flatMap(\.jobTypes)
     }
 
+    package var addedTopology: AMQPTopology { on.reduce(AMQPTopology()) { $0.adding($1.topology) } }
+
     /// The engine's topology with queues for these subsystems, and what the features add.
     package func topology(subsystems: some Sequence<String>) -> AMQPTopology {
-        on.reduce(FleetBroker.topology(subsystems: subsystems)) { $0.adding($1.topology) }
+        FleetBroker.topology(subsystems: subsystems).adding(addedTopology)
     }
 
     /// For ``HTTPService``.

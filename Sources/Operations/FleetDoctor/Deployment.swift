@@ -61,14 +61,8 @@ struct Needs: Sendable {
         longestRuns: [String: Duration] = [:],
         thresholds: Thresholds = Thresholds()
     ) {
-        var topology = FleetBroker.topology(subsystems: subsystems)
         // Only gaia web uses what the features add, and it declares that itself.
-        if hasWeb {
-            topology.exchanges += parts.topology.exchanges
-            topology.queues += parts.topology.queues
-            topology.bindings += parts.topology.bindings
-        }
-        self.topology = topology
+        topology = FleetBroker.topology(subsystems: subsystems).adding(hasWeb ? parts.topology : AMQPTopology())
         webSubsystems = parts.all.flatMap(\.webSubsystems)
         featureQueues = parts.topology.queues.map(\.name)
         self.longestRuns = longestRuns

@@ -69,18 +69,18 @@ enum PermissionChecks {
         var wide: [String] = []
         for aspect in Aspect.allCases {
             let granted = names.all.filter { matches(aspect.pattern(of: user), $0) }
-            let allowed = names.all.filter { name in roles.contains { matches(aspect.pattern(of: $0), name) } }
+            let allowed = names.all.filter { name in roles.contains { matches(aspect.pattern(of: $0, needs), name) } }
             let excess = granted.filter { !allowed.contains($0) }
             if !excess.isEmpty { wide.append("\(aspect.rawValue) \(Self.list(excess))") }
             let lacking = roles.filter(\.needsAll).flatMap { role in
-                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role), $0) }, granted, needs)
+                lacks(role, aspect, names.own.filter { matches(aspect.pattern(of: role, needs), $0) }, granted, needs)
             }
             if !lacking.isEmpty { missing.append("\(aspect.rawValue) \(Self.list(lacking))") }
         }
         let remedy =
             roles.count == 1
             ? roles.map { role in
-                "rabbitmqctl set_permissions --vhost NAME \(user.name) '\(role.configure)' '\(role.write)' '\(role.read)'"
+                "rabbitmqctl set_permissions --vhost NAME \(user.name) '\(role.configure)' '\(role.write)' '\(role.read(added: needs.featureQueues))'"
             }[0] : "create a separate user for each role: gaia topology users"
         var findings: [Finding] = []
         if !missing.isEmpty {
@@ -134,11 +134,11 @@ enum PermissionChecks {
     private enum Aspect: String, CaseIterable {
         case configure, write, read
 
-        func pattern(of role: Role) -> String {
+        func pattern(of role: Role, _ needs: Needs) -> String {
             switch self {
             case .configure: role.configure
             case .write: role.write
-            case .read: role.read
+            case .read: role.read(added: needs.featureQueues)
             }
         }
 

@@ -81,7 +81,7 @@ struct TopologyCommand: AsyncParsableCommand {
                 let loaded = try settings.load()
                 let types = try await FleetTypes(loaded, "gaia topology")
                 types.warn()
-                let topology = FleetBroker.topology(subsystems: types.subsystems + subsystems.others, live: true)
+                let topology = loaded.features.topology(subsystems: types.subsystems + subsystems.others)
                 try await AMQPSession.withConnection(try loaded.amqp("gaia topology")) { session in
                     try await session.declare(topology)
                 }
@@ -178,11 +178,13 @@ struct TopologyCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let types = try await FleetTypes(settings.load(), "gaia topology")
+                let loaded = try settings.load()
+                let types = try await FleetTypes(loaded, "gaia topology")
                 types.warn()
-                let all = types.subsystems + subsystems.others
-                Terminal.print(
-                    PrintableText(json: BrokerDefinitions(virtualHost: virtualHost, subsystems: all).topology))
+                let definitions = BrokerDefinitions(
+                    virtualHost: virtualHost, subsystems: types.subsystems + subsystems.others,
+                    additions: loaded.features.addedTopology)
+                Terminal.print(PrintableText(json: definitions.topology))
             }
         }
     }
@@ -201,9 +203,11 @@ struct TopologyCommand: AsyncParsableCommand {
         var prefix = "gaia"
 
         func run() async throws {
-            Terminal.print(
-                PrintableText(
-                    json: BrokerDefinitions(virtualHost: virtualHost, userPrefix: prefix, subsystems: []).users))
+            // For all features, because you import the users only once.
+            let definitions = BrokerDefinitions(
+                virtualHost: virtualHost, userPrefix: prefix, subsystems: [],
+                additions: Features.ofProgram.addedTopology)
+            Terminal.print(PrintableText(json: definitions.users))
         }
     }
 }

@@ -52,7 +52,10 @@ struct HealthyTests {
         try await HealthyDeployment.use { deployment in
             let (fleet, place) = (deployment.fleet, deployment.place)
             try await deployment.guarded.importing(
-                BrokerDefinitions(virtualHost: place.name, subsystems: ["session"]).topology)
+                BrokerDefinitions(
+                    virtualHost: place.name, subsystems: ["session"],
+                    additions: deployment.guarded.definitions.additions
+                ).topology)
             let settings = [
                 "GAIA_AMQP_URL": try deployment.guarded.url(.web), "GAIA_DATABASE_URL": try deployment.roles.url(.web),
                 "GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": "a-token-for-tests-only",

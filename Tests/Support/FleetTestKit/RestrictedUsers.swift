@@ -1,5 +1,7 @@
 import AMQPClient
+import AllFeatures
 import FleetBroker
+import FleetHost
 import FleetStack
 import Foundation
 
@@ -16,7 +18,9 @@ package struct RestrictedUsers: Sendable {
         _ place: Isolated, subsystems: [String], isolation: isolated (any Actor)? = #isolation,
         _ body: (RestrictedUsers) async throws -> Value
     ) async throws -> Value {
-        let definitions = BrokerDefinitions(virtualHost: place.name, userPrefix: place.name, subsystems: subsystems)
+        let definitions = BrokerDefinitions(
+            virtualHost: place.name, userPrefix: place.name, subsystems: subsystems,
+            additions: Features.standard.addedTopology)
         var passwords: [Role: String] = [:]
         for role in Role.allCases { passwords[role] = UUID().uuidString }
         let guarded = RestrictedUsers(place: place, definitions: definitions, passwords: passwords)
@@ -59,7 +63,8 @@ package struct RestrictedUsers: Sendable {
     package func permit(_ role: Role, configure: String? = nil, write: String? = nil, read: String? = nil) async throws
     {
         let body = try JSONEncoder().encode([
-            "configure": configure ?? role.configure, "write": write ?? role.write, "read": read ?? role.read,
+            "configure": configure ?? role.configure, "write": write ?? role.write,
+            "read": read ?? definitions.read(role),
         ])
         _ = try await place.stack.ask(
             "PUT", "/api/permissions/\(place.name)/\(definitions.user(role))",
