@@ -15,12 +15,9 @@ extension FleetConfiguration {
     }
 
     package func statusParts() throws -> StatusParts {
-        let added = features.on.map(\.topology)
-        return StatusParts(
+        StatusParts(
             try features.on.compactMap { try $0.status(self) }, schemas: features.schemas,
-            topology: AMQPTopology(
-                exchanges: added.flatMap(\.exchanges), queues: added.flatMap(\.queues),
-                bindings: added.flatMap(\.bindings)))
+            topology: features.addedTopology)
     }
 
     /// The pages of all features that are on.
