@@ -114,6 +114,4 @@ package struct FleetFrame: Sendable {
         let known = subsystems.compactMap { $0.rates?.ended }
         return known.isEmpty ? nil : known.reduce(0, +)
     }
-
-    package var presentWorkers: Int { workers.count { !$0.isGone } }
 }

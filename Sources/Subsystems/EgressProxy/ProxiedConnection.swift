@@ -50,10 +50,6 @@ final class ProxiedConnection {
         lastActivity = now
     }
 
-    var isRelaying: Bool {
-        if case .relaying = stage { true } else { false }
-    }
-
     /// Whether it can be closed.
     var isOver: Bool {
         switch stage {

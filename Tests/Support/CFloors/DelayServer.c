@@ -37,7 +37,7 @@ struct gaia_delay_server {
     uint16_t port;
     int64_t delay_ns;
     pthread_t thread;
-    atomic_long accepted, answered;
+    atomic_long accepted;
     connection *connections[CONNECTIONS_MAX]; /* by descriptor */
     /* All answers have the same delay, so a ring buffer is already in the right order. */
     answer ring[CONNECTIONS_MAX];
@@ -107,7 +107,6 @@ static void answer_due(gaia_delay_server *server) {
         if (!one->open || one->generation != next->generation) continue;
         /* The socket buffer is empty, so it takes these few bytes at once. */
         if (write(next->descriptor, text, sizeof text - 1) != (ssize_t)sizeof text - 1) drop(server, next->descriptor);
-        atomic_fetch_add(&server->answered, 1);
     }
 }
 
@@ -182,7 +181,6 @@ gaia_delay_server *gaia_delay_server_start(int delay_ms) {
 
 uint16_t gaia_delay_server_port(const gaia_delay_server *server) { return server->port; }
 long gaia_delay_server_accepted(const gaia_delay_server *server) { return atomic_load(&server->accepted); }
-long gaia_delay_server_answered(const gaia_delay_server *server) { return atomic_load(&server->answered); }
 
 void gaia_delay_server_stop(gaia_delay_server *server) {
     uint64_t one = 1;

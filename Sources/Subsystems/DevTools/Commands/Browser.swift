@@ -64,7 +64,6 @@ package enum Browser {
     package struct DownloadProgress: DevToolsEvent {
         package static let method = "Browser.downloadProgress"
         package var guid: String
-        package var totalBytes: Double
         package var receivedBytes: Double
         /// `inProgress`, `completed` or `canceled`.
         package var state: String
@@ -83,8 +82,6 @@ package enum SystemInfo {
             /// `browser`, `renderer`, `GPU`, or the name of a service.
             package var type: String
             package var id: Int32
-            /// Processor time since its start, in seconds.
-            package var cpuTime: Double
         }
         package init() {}
     }

@@ -71,22 +71,6 @@ package enum DOM {
         }
     }
 
-    package struct ScrollIntoViewIfNeeded: DevToolsCommand {
-        package static let method = "DOM.scrollIntoViewIfNeeded"
-        package typealias Answer = NoAnswer
-        package var objectId: String
-        package init(objectId: String) { self.objectId = objectId }
-    }
-
-    package struct GetContentQuads: DevToolsCommand {
-        package static let method = "DOM.getContentQuads"
-        package struct Answer: DevToolsAnswer, Decodable {
-            /// Each quad is four corners, x and y in turn, in CSS pixels of the viewport.
-            package var quads: [[Double]]
-        }
-        package var objectId: String
-        package init(objectId: String) { self.objectId = objectId }
-    }
 }
 
 /// Sets what a page sees of its environment. Send these to a page's session.

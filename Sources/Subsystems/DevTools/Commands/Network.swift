@@ -12,13 +12,6 @@ package enum Network {
         }
     }
 
-    package struct SetExtraHTTPHeaders: DevToolsCommand {
-        package static let method = "Network.setExtraHTTPHeaders"
-        package typealias Answer = NoAnswer
-        package var headers: [String: String]
-        package init(headers: [String: String]) { self.headers = headers }
-    }
-
     package struct SetCookies: DevToolsCommand {
         package static let method = "Network.setCookies"
         package typealias Answer = NoAnswer
@@ -47,11 +40,8 @@ package enum Network {
         package static let method = "Network.requestWillBeSent"
         package var requestId: String
         package var loaderId: String
-        package var documentURL: String
         package var request: Request
         package var timestamp: Double
-        /// The response that redirected to this request.
-        package var redirectResponse: Response?
         package var type: String?
         package var frameId: String?
     }
@@ -77,8 +67,6 @@ package enum Network {
         package var statusText: String
         package var headers: [String: String]
         package var mimeType: String
-        package var fromDiskCache: Bool?
-        package var fromServiceWorker: Bool?
         package var encodedDataLength: Double
         package var `protocol`: String?
     }
@@ -139,6 +127,5 @@ package enum Fetch {
         package static let method = "Fetch.requestPaused"
         package var requestId: String
         package var request: Network.Request
-        package var resourceType: String
     }
 }

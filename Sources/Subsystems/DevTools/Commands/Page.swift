@@ -24,12 +24,6 @@ package enum Page {
         }
     }
 
-    package struct StopLoading: DevToolsCommand {
-        package static let method = "Page.stopLoading"
-        package typealias Answer = NoAnswer
-        package init() {}
-    }
-
     package struct SetLifecycleEventsEnabled: DevToolsCommand {
         package static let method = "Page.setLifecycleEventsEnabled"
         package typealias Answer = NoAnswer
@@ -37,53 +31,13 @@ package enum Page {
         package init(enabled: Bool) { self.enabled = enabled }
     }
 
-    package struct AddScriptToEvaluateOnNewDocument: DevToolsCommand {
-        package static let method = "Page.addScriptToEvaluateOnNewDocument"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var identifier: String
-        }
-        package var source: String
-        package init(source: String) { self.source = source }
-    }
-
-    package struct GetFrameTree: DevToolsCommand {
-        package static let method = "Page.getFrameTree"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var frameTree: FrameTree
-        }
-        package init() {}
-    }
-
-    package struct FrameTree: Decodable, Sendable {
-        package var frame: Frame
-        package var childFrames: [FrameTree]?
-    }
-
     package struct Frame: Decodable, Sendable {
         package var id: String
-        /// Nil for the main frame.
-        package var parentId: String?
         package var loaderId: String
         package var url: String
         package var mimeType: String
         /// The URL that failed, if an error page is shown.
         package var unreachableUrl: String?
-    }
-
-    /// In CSS pixels.
-    package struct GetLayoutMetrics: DevToolsCommand {
-        package static let method = "Page.getLayoutMetrics"
-        package struct Answer: DevToolsAnswer, Decodable {
-            package var cssLayoutViewport: Viewport
-            package var cssContentSize: Rectangle
-        }
-        package struct Viewport: Decodable, Sendable {
-            package var pageX: Int
-            package var pageY: Int
-            package var clientWidth: Int
-            package var clientHeight: Int
-        }
-        package init() {}
     }
 
     package struct Rectangle: Codable, Sendable, Hashable {
@@ -111,29 +65,11 @@ package enum Page {
         }
     }
 
-    /// Reports file choosers with ``FileChooserOpened`` instead of opening them.
-    package struct SetInterceptFileChooserDialog: DevToolsCommand {
-        package static let method = "Page.setInterceptFileChooserDialog"
-        package typealias Answer = NoAnswer
-        package var enabled: Bool
-        package init(enabled: Bool) { self.enabled = enabled }
-    }
-
     /// Crashes the page's process, for tests.
     package struct Crash: DevToolsCommand {
         package static let method = "Page.crash"
         package typealias Answer = NoAnswer
         package init() {}
-    }
-
-    package struct LoadEventFired: DevToolsEvent {
-        package static let method = "Page.loadEventFired"
-        package var timestamp: Double
-    }
-
-    package struct DOMContentEventFired: DevToolsEvent {
-        package static let method = "Page.domContentEventFired"
-        package var timestamp: Double
     }
 
     package struct LifecycleEvent: DevToolsEvent {
@@ -150,12 +86,6 @@ package enum Page {
         package var frame: Frame
     }
 
-    package struct NavigatedWithinDocument: DevToolsEvent {
-        package static let method = "Page.navigatedWithinDocument"
-        package var frameId: String
-        package var url: String
-    }
-
     package struct JavaScriptDialogOpening: DevToolsEvent {
         package static let method = "Page.javascriptDialogOpening"
         package var url: String
@@ -165,11 +95,4 @@ package enum Page {
         package var defaultPrompt: String?
     }
 
-    package struct FileChooserOpened: DevToolsEvent {
-        package static let method = "Page.fileChooserOpened"
-        package var frameId: String
-        /// `selectSingle` or `selectMultiple`.
-        package var mode: String
-        package var backendNodeId: Int?
-    }
 }

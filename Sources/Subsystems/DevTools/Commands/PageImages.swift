@@ -60,12 +60,6 @@ extension Page {
         /// In inches.
         package var paperWidth: Double?
         package var paperHeight: Double?
-        package var marginTop: Double?
-        package var marginBottom: Double?
-        package var marginLeft: Double?
-        package var marginRight: Double?
-        /// Such as `1-5, 8`.
-        package var pageRanges: String?
         package var preferCSSPageSize: Bool?
         package init() {}
     }

@@ -6,12 +6,6 @@ package enum Runtime {
         package init() {}
     }
 
-    package struct RunIfWaitingForDebugger: DevToolsCommand {
-        package static let method = "Runtime.runIfWaitingForDebugger"
-        package typealias Answer = NoAnswer
-        package init() {}
-    }
-
     /// Stops the running script. This works even if the page is in an endless loop.
     package struct TerminateExecution: DevToolsCommand {
         package static let method = "Runtime.terminateExecution"
@@ -40,32 +34,6 @@ package enum Runtime {
             self.userGesture = userGesture
             self.timeout = timeout
             self.contextId = contextId
-        }
-    }
-
-    package struct CallFunctionOn: DevToolsCommand {
-        package static let method = "Runtime.callFunctionOn"
-        package typealias Answer = Evaluation
-        package struct Argument: Encodable, Sendable {
-            package var value: String?
-            package var objectId: String?
-            package init(value: String) { self.value = value }
-            package init(objectId: String) { self.objectId = objectId }
-        }
-        package var functionDeclaration: String
-        package var objectId: String
-        package var arguments: [Argument]?
-        package var returnByValue: Bool
-        package var awaitPromise: Bool
-        package init(
-            _ functionDeclaration: String, on objectId: String, arguments: [Argument]? = nil,
-            returnByValue: Bool = true, awaitPromise: Bool = true
-        ) {
-            self.functionDeclaration = functionDeclaration
-            self.objectId = objectId
-            self.arguments = arguments
-            self.returnByValue = returnByValue
-            self.awaitPromise = awaitPromise
         }
     }
 
@@ -109,7 +77,6 @@ package enum Runtime {
         package var text: String
         /// Counted from 0.
         package var lineNumber: Int
-        package var columnNumber: Int
         package var url: String?
         var exception: Thrown?
 

@@ -55,32 +55,11 @@ package enum Target {
         package init(targetId: String) { self.targetId = targetId }
     }
 
-    package struct DetachFromTarget: DevToolsCommand {
-        package static let method = "Target.detachFromTarget"
-        package typealias Answer = NoAnswer
-        package var sessionId: String
-        package init(sessionId: String) { self.sessionId = sessionId }
-    }
-
     package struct CloseTarget: DevToolsCommand {
         package static let method = "Target.closeTarget"
         package typealias Answer = NoAnswer
         package var targetId: String
         package init(targetId: String) { self.targetId = targetId }
-    }
-
-    /// Attaches to workers, and to frames in other processes, that a page creates. Each is reported with ``AttachedToTarget`` on
-    /// the session that gets this command.
-    package struct SetAutoAttach: DevToolsCommand {
-        package static let method = "Target.setAutoAttach"
-        package typealias Answer = NoAnswer
-        package var autoAttach: Bool
-        package var waitForDebuggerOnStart: Bool
-        package var flatten = true
-        package init(autoAttach: Bool, waitForDebuggerOnStart: Bool) {
-            self.autoAttach = autoAttach
-            self.waitForDebuggerOnStart = waitForDebuggerOnStart
-        }
     }
 
     /// Reports when targets appear, change and disappear.
@@ -106,8 +85,6 @@ package enum Target {
         package var title: String
         package var url: String
         package var attached: Bool
-        /// The target that opened it.
-        package var openerId: String?
         package var browserContextId: String?
     }
 
@@ -116,23 +93,11 @@ package enum Target {
         package var targetInfo: Info
     }
 
-    package struct TargetDestroyed: DevToolsEvent {
-        package static let method = "Target.targetDestroyed"
-        package var targetId: String
-    }
-
     package struct TargetCrashed: DevToolsEvent {
         package static let method = "Target.targetCrashed"
         package var targetId: String
         package var status: String
         package var errorCode: Int
-    }
-
-    package struct AttachedToTarget: DevToolsEvent {
-        package static let method = "Target.attachedToTarget"
-        package var sessionId: String
-        package var targetInfo: Info
-        package var waitingForDebugger: Bool
     }
 
     package struct DetachedFromTarget: DevToolsEvent {

@@ -8,8 +8,6 @@ struct DNSExchange: Sendable {
 
     /// Maximum number of datagrams to ignore before a try fails, so that a flood of forged ones cannot keep a task busy.
     static let ignoredMax = 64
-    /// The longest message over TCP, whose length has two bytes.
-    static let streamBytesMax = 65_535
 
     /// - Returns: `answer` or `alias`.
     func ask(_ question: DNSQuestion) async throws(NetworkError) -> DNSReply {

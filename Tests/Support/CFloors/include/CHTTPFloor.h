@@ -12,9 +12,8 @@ typedef struct gaia_delay_server gaia_delay_server;
    this process. Returns NULL and sets errno on failure. */
 gaia_delay_server *gaia_delay_server_start(int delay_ms);
 uint16_t gaia_delay_server_port(const gaia_delay_server *server);
-/* Connections accepted and requests answered so far. */
+/* Connections accepted so far. */
 long gaia_delay_server_accepted(const gaia_delay_server *server);
-long gaia_delay_server_answered(const gaia_delay_server *server);
 /* Waits for the thread, closes all connections, frees the server. */
 void gaia_delay_server_stop(gaia_delay_server *server);
 
