@@ -121,7 +121,10 @@ let process: [Target.Dependency] = [
 
 /// What features are made of.
 let feature: [Target.Dependency] =
-    process + hummingbird + ["FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages", "FleetStatus", arguments]
+    process + hummingbird + [
+        "FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages",
+        "FleetStatus", arguments,
+    ]
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
@@ -147,9 +150,9 @@ let featureTargets: [Target] = [
 
     features.library(
         "GatewayFeature",
-        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux", "Spawning"]
+        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring", "Spawning"]
             + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
-        texts: ["openapi.json", "haproxy.cfg"]),
+        texts: ["openapi.json", "haproxy.cfg", "Queries", "Schema"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"]),
@@ -166,7 +169,8 @@ let featureTargets: [Target] = [
             "PostgresClient", "TestSupport", metricsTestKit,
         ]),
 
-    features.library("UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
+    features.library(
+        "UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
     features.tests(
         "UsabilityTests",
         [
@@ -422,7 +426,8 @@ let package = Package(
             texts: ["Queries"], isTestable: true),
         operations.library(
             "FleetStatus",
-            process + ["CurlClient", .product(name: "UnixSignals", package: "swift-service-lifecycle")], isTestable: true),
+            process + ["CurlClient", .product(name: "UnixSignals", package: "swift-service-lifecycle")],
+            isTestable: true),
 
         operations.tests("FleetProfilerTests", ["FleetProfiler", "CProfiler", "CProfilerSignals", "TestSupport"]),
         operations.tests(
@@ -435,7 +440,8 @@ let package = Package(
         operations.tests(
             "FleetDoctorTests",
             [
-                "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore", "AMQPClient", "PostgresClient", "FleetStack",
+                "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore",
+                "AMQPClient", "PostgresClient", "FleetStack",
                 "FleetTestKit", "FleetWorker", "FleetDispatcher", "TestSupport",
             ]),
         operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore", "FleetBroker"]),
@@ -464,9 +470,10 @@ let package = Package(
         host.library(
             "FleetHost",
             process + [
-                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "GAIAFleetMonitoring", "FleetObservability",
+                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
+                "GAIAFleetMonitoring", "FleetObservability",
                 "FleetTracing",
-                "FleetWeb", "CLinux", arguments, tracing,
+                "FleetWeb", "FleetProfiler", "FleetWorker", "CLinux", arguments, tracing,
             ]),
         host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
         features.library(
@@ -480,7 +487,8 @@ let package = Package(
             "FleetCommands",
             process + [
                 "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetWeb",
-                "FleetObservability", "FleetTracing", "FleetDoctor", "FleetStatus", "FleetPages", "FleetProfiler", "APISubsystem",
+                "FleetObservability", "FleetTracing", "FleetDoctor", "FleetStatus", "FleetPages", "FleetProfiler",
+                "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
                 "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
                 "GatewayFeature", tracing,

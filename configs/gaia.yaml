@@ -91,8 +91,6 @@ dispatcher:
   poll_ms: 200
   # How long a worker may be without its advisory lock before its jobs go to others.
   grace_ms: 1000
-  # How long the service registry keeps a doubtful instance.
-  doubtful_ms: 300000
 
 # How long finished jobs are kept. Until then a repeat with the same key gets the stored result.
 retention:
@@ -170,6 +168,8 @@ registry:
   instances: 2000
   # The maximum number of instances of one service.
   service_instances: 250
+  # How long the service registry keeps a doubtful instance.
+  doubtful_ms: 300000
 
 # The HAProxy that gaia gateway configures (docs/gateway.md).
 gateway:

@@ -44,7 +44,6 @@ package struct DispatcherSettings: SettingGroup {
     /// It must be longer than a healthy worker takes to connect again. Otherwise a short interruption of the database would fence
     /// the whole fleet.
     package var grace: Duration = .seconds(1)
-    package var doubtfulTime: Duration = .seconds(300)
     package var retention = Retention()
 
     package init() {}
@@ -59,9 +58,6 @@ package struct DispatcherSettings: SettingGroup {
         .duration(
             "dispatcher.grace_ms", \.grace, 0...60_000,
             "How long a worker may be without its advisory lock before its jobs go to others."),
-        .duration(
-            "dispatcher.doubtful_ms", \.doubtfulTime, 0...86_400_000,
-            "How long the service registry keeps a doubtful instance."),
         .number("retention.succeeded_hours", \.retention.succeededHours, 1...876_000, "Succeeded or cancelled jobs."),
         .number("retention.discarded_hours", \.retention.discardedHours, 1...876_000, "Failed jobs."),
     ]

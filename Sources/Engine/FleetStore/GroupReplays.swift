@@ -75,5 +75,5 @@ extension FleetStore {
 
 extension PostgresValue {
     /// A value for `limit`; nil for no limit.
-    static func limit(_ count: Int?) -> PostgresValue { count.map { .int64(Int64($0)) } ?? .null }
+    package static func limit(_ count: Int?) -> PostgresValue { count.map { .int64(Int64($0)) } ?? .null }
 }

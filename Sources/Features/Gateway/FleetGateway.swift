@@ -60,7 +60,9 @@ package final class Gateway: Service {
             defer { group.cancelAll() }
             group.addTask { await self.logFailure { try await self.pool.run() } }
             if !controller.hasFiles {
-                try await store.awaitReady(configuration.database, limit: configuration.startWait, logger: logger)
+                try await store.awaitReady(
+                    configuration.database, schemas: [.engine, .gateway], limit: configuration.startWait, logger: logger
+                )
             }
             group.addTask { await self.logFailure { try await listener.run() } }
             group.addTask { for await _ in listener.notifications { self.readDue.notify() } }

@@ -1,9 +1,12 @@
+import ArgumentParser
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetPages
 import FleetStore
 import FleetWeb
+import ServiceLifecycle
 
 /// The service registry, and HAProxy in front of services and jobs.
 package struct GatewayFeature: Feature {
@@ -22,4 +25,35 @@ package struct GatewayFeature: Feature {
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         PagePart(routes: [ServicesPage.route])
     }
+
+    package var commands: [any ParsableCommand.Type] {
+        [GatewayCommand.self, ServiceCommand.self, RouteCommand.self, KeyCommand.self]
+    }
+
+    package func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty] {
+        let doubtfulTime = try settings.settings(RegistrySettings.self).doubtfulTime
+        return [RegistryDuty(store: context.store, doubtfulTime: doubtfulTime, logger: context.logger)]
+    }
+
+    package func services(beside process: FleetProcess) throws -> [any Service] { [try SelfRegistration(process)] }
+
+    package func services(in fleet: DevelopmentFleet) async throws -> [any Service] {
+        fleet.banner.addPart()
+        guard HAProxyProcess.executable != nil else {
+            fleet.banner.partIsReady(adding: ["There is no gateway, because HAProxy is not installed."])
+            return []
+        }
+        var configuration = try await fleet.settings.gateway(
+            name: nil, listen: HAProxyProcess.freeAddress(), token: fleet.token)
+        if configuration.statsListen == nil { configuration.statsListen = try await HAProxyProcess.freeAddress() }
+        configuration.isEmbedded = true
+        return try fleet.settings.gatewayServices(configuration, fleet.monitor) { [url = configuration.url] in
+            fleet.banner.partIsReady(adding: ["  export GATEWAY='\(url)'"])
+        }
+    }
+}
+
+extension Schema {
+    static let gateway = Schema(
+        name: "gateway", tables: EmbeddedText.tables_sql, functions: [EmbeddedText.functions_sql])
 }

@@ -11,12 +11,11 @@ package enum FleetCommands {
     }
 
     private static let first: [any ParsableCommand.Type] = [
-        WorkerCommand.self, DispatcherCommand.self, WebCommand.self, GatewayCommand.self, UpCommand.self,
+        WorkerCommand.self, DispatcherCommand.self, WebCommand.self, UpCommand.self,
         EnqueueCommand.self,
         JobCommand.self,
         DeadCommand.self, PauseCommand.self, ResumeCommand.self, CronCommand.self, LockCommand.self, LimitCommand.self,
         TokenCommand.self,
-        ServiceCommand.self, RouteCommand.self, KeyCommand.self,
     ]
     private static let last: [any ParsableCommand.Type] = [
         StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self, TypesCommand.self,

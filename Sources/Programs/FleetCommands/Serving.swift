@@ -36,12 +36,10 @@ struct WorkerCommand: AsyncParsableCommand {
                 let configuration = try WorkerConfiguration(loaded, name: name)
                 let exporter = try loaded.tracing("worker", configuration.name, registry)
                 let start = ProcessStart()
-                let registration = try SelfRegistration("worker", configuration.name, loaded)
                 let worker = Worker(
                     configuration, definitions: definitions, subsystems: subsystems, logger: loaded.logger,
                     metrics: registry,
                     onReady: {
-                        registration.ready()
                         start.ready()
                         monitor.stage = .serving
                         StartUpCode.release()
@@ -52,7 +50,7 @@ struct WorkerCommand: AsyncParsableCommand {
                 let admin = try loaded.admin("worker", configuration.name, registry, monitor, pages: pages)
                 // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
                 let services: [(any Service)?] =
-                    try [exporter, worker, registration.service(worker.store)]
+                    try [exporter, worker]
                     + FleetProcess("worker", configuration.name, loaded, worker.store, start).services() + [admin]
                 try await serve(services.compactMap(\.self), logger: loaded.logger)
             }
@@ -81,9 +79,7 @@ struct DispatcherCommand: AsyncParsableCommand {
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("dispatcher", configuration.name, registry)
             let start = ProcessStart()
-            let registration = try SelfRegistration("dispatcher", configuration.name, loaded)
             let dispatcher = Dispatcher(configuration, logger: loaded.logger, metrics: registry) {
-                registration.ready()
                 start.ready()
                 monitor.stage = .serving
                 StartUpCode.release()
@@ -92,7 +88,6 @@ struct DispatcherCommand: AsyncParsableCommand {
             monitor.add(dispatcher.health)
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
             var services: [any Service] = exporter.map { [$0, dispatcher] } ?? [dispatcher]
-            services.append(registration.service(dispatcher.store))
             services += try FleetProcess("dispatcher", configuration.name, loaded, dispatcher.store, start).services()
             let pages = ProfilePages.all(dispatcher: dispatcher)
             if let admin = try loaded.admin("dispatcher", configuration.name, registry, monitor, pages: pages) {

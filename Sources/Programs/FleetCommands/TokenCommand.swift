@@ -130,3 +130,14 @@ struct TokenCommand: AsyncParsableCommand {
         }
     }
 }
+
+/// Parses the name of a service that is not the fleet's own.
+private func serviceName(_ text: String) throws -> String {
+    if text.wholeMatch(of: #/[a-z][a-z0-9-]{0,62}/#.matchingSemantics(.unicodeScalar)) != nil, !text.hasPrefix("gaia-")
+    {
+        return text
+    }
+    throw ValidationError(
+        "the name of a service must begin with a letter, and have at most 63 lower-case letters, digits and hyphens; it cannot begin with gaia-"
+    )
+}

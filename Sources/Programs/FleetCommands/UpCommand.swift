@@ -14,7 +14,7 @@ import ServiceLifecycle
 struct UpCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "up",
-        abstract: "Run a dispatcher, a worker, the HTTP API and a gateway in one process, for development.",
+        abstract: "Run a dispatcher, a worker, the HTTP API and what the features add in one process, for development.",
         discussion: """
             Migrates the schema first. To start a private RabbitMQ and PostgreSQL as well, run './gaia up' in a checkout of the \
             sources.
@@ -28,7 +28,7 @@ struct UpCommand: AsyncParsableCommand {
 }
 
 extension FleetConfiguration {
-    /// Migrates the schema, then runs a dispatcher, a worker, the HTTP API and a gateway until SIGTERM or SIGINT.
+    /// Migrates the schema, then runs a dispatcher, a worker, the HTTP API and the services of features until SIGTERM or SIGINT.
     ///
     /// - Parameter introduction: printed when all are ready.
     package func runAll(saying introduction: [PrintableText] = ["In another terminal:"]) async throws {
@@ -36,34 +36,34 @@ extension FleetConfiguration {
         let steps = try await withStore("gaia up") { try await $0.migrate(features.schemas) }
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + introduction,
-            last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 4)
+            last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 3)
         let (registry, monitor) = (metricsRegistry(), HealthMonitor())
         let exporter = try tracing("fleet", configuration.name, registry)
-        let dispatcherEntry = try SelfRegistration("dispatcher", configuration.name, self)
+        let (dispatcherStart, webStart, workerStart) = (ProcessStart(), ProcessStart(), ProcessStart())
         let dispatcher = Dispatcher(configuration, logger: logger, metrics: registry) {
-            dispatcherEntry.ready()
+            dispatcherStart.ready()
             ready.partIsReady()
         }
         let http = try settings(HTTPSettings.self)
         let token = http.token == nil && http.tokenFile == nil ? AccessSecret.random() : nil
         var server = try self.http(name: nil, listen: "127.0.0.1:0", token: token)
         server.isDevelopment = true
-        let webEntry = try SelfRegistration("web", server.name, self)
         let web = try self.web(server, registry) {
-            webEntry.ready(on: $0)
+            webStart.ready(on: $0)
             let url: PrintableText = "  export GAIA_PULL_URL='http://\($0.description)'"
             let page: PrintableText = "The dashboard: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
             ready.partIsReady(adding: [url] + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
         }
-        let gateway = try await embeddedGateway(server.token, monitor, ready)
+        let fleet = DevelopmentFleet(settings: self, token: server.token, monitor: monitor, banner: ready)
+        var added: [any Service] = []
+        for feature in features.on { added += try await feature.services(in: fleet) }
         try await withHandlers(registry) { definitions, subsystems in
             let working = try WorkerConfiguration(self)
-            let workerEntry = try SelfRegistration("worker", working.name, self)
             let worker = Worker(
                 working, definitions: definitions, subsystems: subsystems, logger: logger, metrics: registry
             ) {
                 ready.partIsReady()
-                workerEntry.ready()
+                workerStart.ready()
                 monitor.stage = .serving
             }
             registry.collect(worker.metrics)
@@ -73,14 +73,16 @@ extension FleetConfiguration {
             registry.collect(web.metrics)
             monitor.add(web.health, prefix: "web")
             var services: [any Service] = (exporter.map { [$0] } ?? []) + [dispatcher, worker]
-            services += [dispatcherEntry.service(dispatcher.store), workerEntry.service(worker.store)]
+            services += try FleetProcess("dispatcher", configuration.name, self, dispatcher.store, dispatcherStart)
+                .services()
+            services += try FleetProcess("worker", working.name, self, worker.store, workerStart).services()
             let pages = ProfilePages.all(worker: worker, dispatcher: dispatcher)
             if let admin = try admin("fleet", configuration.name, registry, monitor, pages: pages) {
                 services.append(admin)
             }
             // The last service shuts down first.
-            services += web.services + [webEntry.service(web.store)]
-            try await serve(services + gateway, logger: logger)
+            services += try web.services + FleetProcess("web", server.name, self, web.store, webStart).services()
+            try await serve(services + added, logger: logger)
         }
     }
 }

@@ -31,18 +31,21 @@ struct WebCommand: AsyncParsableCommand {
             mallopt(M_ARENA_MAX, 2)
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             let exporter = try loaded.tracing("web", configuration.name, registry)
-            let registration = try SelfRegistration("web", configuration.name, loaded)
+            let start = ProcessStart()
             let web = try loaded.web(configuration, registry) {
-                registration.ready(on: $0)
+                start.ready(on: $0)
                 monitor.stage = .serving
                 StartUpCode.release()
             }
             registry.collect(web.metrics)
             monitor.add(web.health)
             let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())
+            let beside = try FleetProcess("web", configuration.name, loaded, web.store, start).services()
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-            let services: [(any Service)?] = [exporter] + web.services + [registration.service(web.store), admin]
-            try await serve(services.compactMap(\.self), logger: loaded.logger)
+            var services: [any Service] = exporter.map { [$0] } ?? []
+            services += web.services + beside
+            if let admin { services.append(admin) }
+            try await serve(services, logger: loaded.logger)
         }
     }
 }

@@ -3,6 +3,7 @@ import FleetStack
 import FleetStore
 import FleetTestKit
 import FleetWeb
+import GatewayFeature
 import PostgresClient
 import TestSupport
 import Testing

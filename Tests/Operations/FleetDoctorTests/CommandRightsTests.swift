@@ -5,6 +5,7 @@ import FleetStack
 import FleetStore
 import FleetTestKit
 import Foundation
+import GatewayFeature
 import TestSupport
 import Testing
 

@@ -11,6 +11,7 @@ package struct RegistrySettings: SettingGroup {
     var address: IPAddress?
     var instancesMax = 2_000
     var serviceInstancesMax = 250
+    var doubtfulTime: Duration = .seconds(300)
     /// For development: an empty `registry.allow` also allows this machine.
     package var allowsLoopback = false
 
@@ -41,6 +42,9 @@ package struct RegistrySettings: SettingGroup {
         .number(
             "registry.service_instances", \.serviceInstancesMax, 1...2_000,
             "The maximum number of instances of one service."),
+        .duration(
+            "registry.doubtful_ms", \.doubtfulTime, 0...86_400_000,
+            "How long the service registry keeps a doubtful instance."),
     ]
 
     /// Checks where an instance wants the gateways to send requests.

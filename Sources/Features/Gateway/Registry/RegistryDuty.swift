@@ -1,3 +1,4 @@
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import Logging

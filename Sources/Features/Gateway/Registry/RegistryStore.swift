@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import FoundationEssentials
 import PostgresClient
 
@@ -110,7 +111,7 @@ extension FleetStore {
     package func expireInstances(
         keepingDoubtful kept: Duration, term: Int64
     ) async throws -> (doubtful: [String], removed: [String], next: Duration?) {
-        let row = try await pool.execute(SQL.instanceExpire, [.int64(term), .int64(kept.milliseconds)]).only()
+        let row = try await pool.execute(SQL.instanceExpire, [.int64(term), .int64(kept.milliseconds)]).single()
         return try (row.get(0), row.get(1), row.get(2, as: Int64?.self).map { .milliseconds($0) })
     }
 }

@@ -3,7 +3,6 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
-import GatewayFeature
 
 /// `gaia service list`
 struct ServiceCommand: AsyncParsableCommand {
@@ -34,10 +33,4 @@ struct ServiceCommand: AsyncParsableCommand {
             }
         }
     }
-}
-
-/// Parses the name of a service that is not the fleet's own.
-func serviceName(_ text: String) throws -> String {
-    if ServiceInstance.isService(text), !text.hasPrefix(ServiceInstance.reservedPrefix) { return text }
-    throw ValidationError("\(ServiceInstance.serviceRule); it cannot begin with \(ServiceInstance.reservedPrefix)")
 }

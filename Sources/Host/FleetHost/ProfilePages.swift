@@ -1,17 +1,16 @@
 import FleetDispatcher
 import FleetHTTP
-import FleetHost
 import FleetProfiler
 import FleetWorker
 
 /// The pages of the admin listener for `gaia profile`.
-enum ProfilePages {
-    static let cpuPath = "profile/cpu"
-    static let memoryPath = "profile/memory"
-    static let tasksPath = "profile/tasks"
+package enum ProfilePages {
+    package static let cpuPath = "profile/cpu"
+    package static let memoryPath = "profile/memory"
+    package static let tasksPath = "profile/tasks"
 
     /// All pages, for a process with a worker, a dispatcher or both.
-    static func all(worker: Worker? = nil, dispatcher: Dispatcher? = nil) -> [AdminPage] {
+    package static func all(worker: Worker? = nil, dispatcher: Dispatcher? = nil) -> [AdminPage] {
         [
             AdminPage(cpuPath) { query in await cpu(query) },
             AdminPage(memoryPath) { _ in try document(MemorySnapshot.take()) },
@@ -23,10 +22,10 @@ enum ProfilePages {
     }
 
     /// HTTP headers that say how complete a profile is.
-    enum Header {
-        static let dropped = "Gaia-Profile-Dropped"
-        static let threads = "Gaia-Profile-Threads"
-        static let unsampledThreads = "Gaia-Profile-Deaf-Threads"
+    package enum Header {
+        package static let dropped = "Gaia-Profile-Dropped"
+        package static let threads = "Gaia-Profile-Threads"
+        package static let unsampledThreads = "Gaia-Profile-Deaf-Threads"
     }
 
     private static func cpu(_ query: [String: String]) async -> AdminPage.Answer {
@@ -63,8 +62,8 @@ enum ProfilePages {
 }
 
 /// The running jobs, queues and threads of a process.
-struct ProcessTasks: Codable {
-    let worker: WorkerTasks?
-    let dispatcher: DispatcherTasks?
-    let threads: [ProcessThread]
+package struct ProcessTasks: Codable {
+    package let worker: WorkerTasks?
+    package let dispatcher: DispatcherTasks?
+    package let threads: [ProcessThread]
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import FoundationEssentials
 import PostgresClient
 
@@ -117,10 +118,10 @@ extension FleetStore {
     package static let gatewayChannel = "gaia_gateway"
 
     /// Changes whenever ``gatewayChannel`` is notified. Read it before the state.
-    package func gatewayVersion() async throws -> Int64 { try await pool.execute(SQL.gatewayVersion).only().get(0) }
+    package func gatewayVersion() async throws -> Int64 { try await pool.execute(SQL.gatewayVersion).single().get(0) }
 
     package func gatewayState() async throws -> GatewayState {
-        let document: String = try await pool.execute(SQL.gatewayState).only().get(0)
+        let document: String = try await pool.execute(SQL.gatewayState).single().get(0)
         return try JSONDecoder().decode(GatewayState.self, from: Data(document.utf8))
     }
 
@@ -155,7 +156,7 @@ extension FleetStore {
         hash: String, principal: String, ratePerSecond: Int? = nil, quotaPerDay: Int? = nil
     ) async throws -> Int64 {
         try await constrained(SQL.keyPut, [.text(hash), .text(principal), .limit(ratePerSecond), .limit(quotaPerDay)])
-            .only().get(0)
+            .single().get(0)
     }
 
     /// - Returns: false if there is no such key.

@@ -1,12 +1,12 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetHTTP
 import FleetHost
 import FleetModel
 import FleetObservability
 import FleetWeb
 import Foundation
 import GAIAFleetMonitoring
-import GatewayFeature
 import ServiceLifecycle
 
 extension GatewayError: ExitStatusError {
@@ -80,7 +80,7 @@ extension FleetConfiguration {
     func gatewayServices(
         _ configuration: GatewayConfiguration, _ monitor: HealthMonitor, onReady: @escaping @Sendable () -> Void
     ) throws -> [any Service] {
-        let registration = try SelfRegistration("gateway", configuration.name, self)
+        let start = ProcessStart()
         let listener = try HTTPAddress(parsing: configuration.listen)
         let page =
             try settings(GatewaySettings.self).statsURL
@@ -90,7 +90,7 @@ extension FleetConfiguration {
                 return "http://\(HTTPAddress(host: host, port: address.port))/"
             }
         let gateway = Gateway(configuration, logger: logger) {
-            registration.ready(on: listener, metadata: page.map { ["stats_url": $0] } ?? [:])
+            start.ready(on: listener)
             onReady()
         }
         // Only an HAProxy that does not answer makes the gateway unready. `gaia up` already checks the database.
@@ -102,22 +102,7 @@ extension FleetConfiguration {
             }
         }
         monitor.add(checks)
-        return [gateway, registration.service(gateway.store)]
-    }
-
-    /// The gateway of `gaia up`; none if HAProxy is not installed.
-    func embeddedGateway(_ token: BearerToken, _ monitor: HealthMonitor, _ banner: ReadyBanner) async throws
-        -> [any Service]
-    {
-        guard HAProxyProcess.executable != nil else {
-            banner.partIsReady(adding: ["There is no gateway, because HAProxy is not installed."])
-            return []
-        }
-        var configuration = try await gateway(name: nil, listen: HAProxyProcess.freeAddress(), token: token)
-        if configuration.statsListen == nil { configuration.statsListen = try await HAProxyProcess.freeAddress() }
-        configuration.isEmbedded = true
-        return try gatewayServices(configuration, monitor) { [url = configuration.url] in
-            banner.partIsReady(adding: ["  export GATEWAY='\(url)'"])
-        }
+        let process = FleetProcess("gateway", configuration.name, self, gateway.store, start)
+        return [gateway, try SelfRegistration(process, metadata: page.map { ["stats_url": $0] } ?? [:])]
     }
 }

@@ -1,19 +1,18 @@
 import Digests
 import FleetConfiguration
+import FleetHTTP
 import FleetHost
 import FleetModel
 import FleetStore
-import FleetWeb
-import GatewayFeature
 import Logging
 import ServiceLifecycle
 import Synchronization
 
 /// Keeps this process in the service registry. The process works the same if that fails.
 ///
-/// Call ``ready(on:metadata:)`` when the process serves. Run ``service(_:)`` after the service that owns the pool, so that it
-/// shuts down before it.
-final class SelfRegistration: Sendable {
+/// Run it after the service that owns the pool, so that it shuts down before it.
+final class SelfRegistration: Service {
+    private let store: FleetStore
     private let serviceName, name: String
     private let settings: RegistrySettings
     private let logger: Logger
@@ -27,42 +26,34 @@ final class SelfRegistration: Sendable {
     /// How long `gaia web` still listens after it has left, until the gateways know.
     private static let gatewayDelay: Duration = .milliseconds(300)
 
-    /// - Parameter kind: `web`, `worker`, `dispatcher` or `gateway`.
-    init(_ kind: String, _ name: String, _ configuration: FleetConfiguration) throws {
-        serviceName = ServiceInstance.reservedPrefix + kind
-        let allowed = name.filter(ServiceInstance.isInName).suffix(ServiceInstance.nameBytesMax / 2)
-        self.name = ServiceInstance.isName(name) ? name : "\(Digest.sha256(name).prefix(8))-\(allowed)"
-        settings = try configuration.settings(RegistrySettings.self)
-        logger = configuration.logger
-    }
-
-    func ready(on listener: HTTPAddress? = nil, metadata: [String: String] = [:]) {
-        details.withLock { $0 = (listener, metadata) }
-        wakeUp.notify()
-    }
-
-    func service(_ store: FleetStore) -> any Service { Heartbeats(registration: self, store: store) }
-
-    private struct Heartbeats: Service {
-        let registration: SelfRegistration
-        let store: FleetStore
-
-        func run() async throws {
-            let hasLeft = AsyncSignal()
-            // Not a child task: if the database hangs, a statement ends only when its pool closes, which is after this service.
-            let task = Task {
-                await registration.keep(in: store)
-                hasLeft.notify()
-            }
-            defer { task.cancel() }
-            try await gracefulShutdown()
-            registration.isStopping.store(true, ordering: .releasing)
-            registration.wakeUp.notify()
-            await hasLeft.wait(atMost: SelfRegistration.leaveLimit)
+    init(_ process: FleetProcess, metadata: [String: String] = [:]) throws {
+        serviceName = ServiceInstance.reservedPrefix + process.kind
+        let allowed = process.name.filter(ServiceInstance.isInName).suffix(ServiceInstance.nameBytesMax / 2)
+        name =
+            ServiceInstance.isName(process.name) ? process.name : "\(Digest.sha256(process.name).prefix(8))-\(allowed)"
+        settings = try process.settings.settings(RegistrySettings.self)
+        (store, logger) = (process.store, process.settings.logger)
+        process.start.whenReady { listener in
+            self.details.withLock { $0 = (listener, metadata) }
+            self.wakeUp.notify()
         }
     }
 
-    private func keep(in store: FleetStore) async {
+    func run() async throws {
+        let hasLeft = AsyncSignal()
+        // Not a child task: if the database hangs, a statement ends only when its pool closes, which is after this service.
+        let task = Task {
+            await keep()
+            hasLeft.notify()
+        }
+        defer { task.cancel() }
+        try await gracefulShutdown()
+        isStopping.store(true, ordering: .releasing)
+        wakeUp.notify()
+        await hasLeft.wait(atMost: Self.leaveLimit)
+    }
+
+    private func keep() async {
         var (address, isFailing): (String?, Bool) = (nil, false)
         while true {
             await wakeUp.wait(atMost: Self.ttl / 3)
