@@ -34,7 +34,7 @@ package struct TimelineChange: Sendable, Equatable {
     }
 }
 
-/// What leader and workers need after the database has gone back in time. See `m0000-timeline.sql`.
+/// What leader and workers need after the database has gone back in time. See `Schema/timeline.sql`.
 extension FleetStore {
     /// Records where the ledger is, if that has changed.
     ///
