@@ -191,7 +191,8 @@ let package = Package(
         .executable(name: "gaia", targets: ["gaia"]),
         .executable(name: "gaia-lab", targets: ["gaia-lab"]),
         // For Benchmarks/Package.swift. Other packages cannot use it, because its declarations are not public.
-        .library(name: "Internals", targets: ["FleetLab", "FleetChaos", "LoadGenerators"]),
+        .library(
+            name: "Internals", targets: ["AllFeatures", "FleetCommands", "FleetLab", "FleetChaos", "LoadGenerators"]),
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["GAIAFleet"]),

@@ -1,113 +1,146 @@
 import FleetStack
-import FleetTestKit
 import Foundation
-import TestSupport
 import Testing
 
 /// Runs the benchmarks with very small loads, to test that they work. The speeds mean nothing.
 @Suite("Benchmarks", .serialized, .timeLimit(.minutes(30)))
-struct BenchTests {
-    /// A command, and the paths of numbers in its JSON output that must be positive.
-    struct Row: Sendable, CustomTestStringConvertible {
-        let arguments: [String]
-        let figures: [String]
-        var testDescription: String { arguments[0] }
+struct BenchmarkTests {
+    private struct Report: Decodable {
+        struct Machine: Decodable { let versions: [String: String] }
+
+        struct Row: Decodable {
+            let name: String
+            let values: [Double]
+        }
+
+        struct Times: Decodable {
+            let name: String
+            let milliseconds: [String: Double]
+        }
+
+        let machine: Machine
+        let rows: [Row]
+        let times: [Times]
     }
 
-    @Test(
-        "A benchmark prints its results",
-        arguments: [
-            Row(
-                arguments: ["throughput", "--jobs", "2000", "--workers", "1", "--backlog"],
-                figures: [
-                    "jobsPerSecond", "steadyPerSecond", "publishedPerSecond", "processorMicroseconds",
-                    "workerIdleBytes",
-                ]),
-            Row(
-                arguments: ["floor", "--jobs", "500", "--rounds", "2", "--batch", "100"],
-                figures: [
-                    "rates/publish, confirmed/0", "rates/consume, acknowledged/0", "rates/whole loop in C, ledger/0",
-                    "rates/whole loop in C, bare table/0", "rates/claim and complete, ledger/1", "rates/workers/1",
-                ]),
-            Row(
-                arguments: ["latency", "--rate", "100", "--seconds", "2", "--singles", "20"],
-                figures: ["alone/p50", "steady/p99"]),
-            Row(
-                arguments: ["idle", "--seconds", "2"],
-                figures: ["processes/0/medianBytes", "processes/2/largestBytes", "processes/1/bytes/1"]),
-            Row(
-                arguments: ["enqueue", "--jobs", "2000", "--rounds", "1", "--batch", "100"],
-                figures: [
-                    "rates/client library, confirmed/0", "rates/requests to the dispatcher, AMQP/0",
-                    "rates/requests to gaia web, HTTP/0", "rates/gaia.enqueue() in SQL, relayed/0",
-                ]),
-            Row(
-                arguments: [
-                    "scale", "--jobs", "500", "--workers", "1", "2", "--types", "20", "--ledger", "4000",
-                ], figures: ["rows/0/jobsPerSecond", "rows/2/jobsPerSecond", "rows/2/types", "rows/3/ledger"]),
-            Row(
-                arguments: [
-                    "sessions", "--sessions", "5", "--rounds", "10", "--tasks", "20", "--backlog", "50", "--only",
-                    "latency", "throughput", "backlog",
-                ], figures: ["latency/p50", "tasksPerMinute", "backlog/claim/p50", "webPeakBytes"]),
-            Row(
-                arguments: ["live", "--clients", "20", "--seconds", "2", "--cut-every", "1", "--cuts", "2"],
-                figures: ["latency/p50", "broadcast/p50", "resumed", "acknowledged", "peakBytes"]),
-            Row(
-                arguments: [
-                    "usability", "--rate", "200", "--learners", "60", "--seconds", "2", "--probes", "4", "--alerts",
-                    "25", "--cut-seconds", "1",
-                ], figures: ["load/storedPerSecond", "load/latency/p50", "load/cores/PostgreSQL", "cut/alerts"]),
-            Row(
-                arguments: ["gateway", "--rate", "200", "--rounds", "1", "--connections", "30"],
-                figures: [
-                    "proxied/p50", "rates/keyed/0", "processorMicroseconds/gateway/0", "proxyBytes", "controllerBytes",
-                    "interrupted", "phases/restart, POST/requests",
-                ]),
-            Row(
-                arguments: [
-                    "memory", "--only", "search", "store", "--memories", "400", "--per-user", "100", "--searches", "5",
-                    "--stores", "20",
-                ], figures: ["search/fused/p50", "search/tagged/p99", "search/webBytes", "storesPerSecond"]),
-            Row(
-                arguments: ["workflow", "--upstreams", "10", "1500", "--jobs", "500", "--rounds", "1"],
-                figures: ["rows/0/enqueue", "rows/1/afterLast", "rows/1/release", "alone/0", "beside/0"]),
-        ])
-    func measures(_ row: Row) async throws {
-        // A benchmark notices by itself when it makes no progress. Beside other tests it can be ten times slower than alone.
-        let (status, output) = try await Program.run(
-            Program.lab, ["bench"] + row.arguments + ["--json"], within: .seconds(1_500))
-        #expect(status == .exited(0), "\(output)")
-        // Progress messages come before the JSON.
-        let json = try #require(output.range(of: "\n{\n").map { String(output[$0.lowerBound...]) }, "\(output)")
-        let report = try #require(JSONSerialization.jsonObject(with: Data(json.utf8)) as? [String: Any])
-        let versions = try #require((report["machine"] as? [String: Any])?["versions"] as? [String: String])
-        #expect(Set(versions.keys) == ["gaia", "RabbitMQ", "PostgreSQL", "librabbitmq", "libpq"])
-        for figure in row.figures {
-            var value = report["figures"]
-            for step in figure.split(separator: "/") {
-                value =
-                    Int(step).flatMap { index in
-                        (value as? [Any]).flatMap { $0.indices.contains(index) ? $0[index] : nil }
-                    } ?? (value as? [String: Any])?[String(step)]
-            }
-            let number = try #require(value as? Double, "\(figure) of \(report)")
-            #expect(number > 0, "\(figure)")
+    /// Commands, and the names of figures that must be positive.
+    private static let commands: [(String, [String])] = [
+        (
+            "throughput --jobs 2000 --workers 1 --backlog",
+            [
+                "1 workers", "1 workers: steady", "1 workers: published", "1 workers: processor time of all workers",
+                "1 workers: largest worker, idle",
+            ]
+        ),
+        (
+            "throughput --jobs 500 --workers 1 2 --types 20 --finished 0 4000",
+            ["1 workers, 20 types, 0 finished", "2 workers, 20 types, 4,000 finished"]
+        ),
+        (
+            "compare --jobs 500 --rounds 2 --batch 100",
+            [
+                "publish 300 bytes, confirmed", "consume, acknowledged", "claim and complete, ledger",
+                "gaia / whole loop in C, ledger", "gaia / whole loop in C, bare table",
+            ]
+        ),
+        ("latency --rate 100 --seconds 2 --rounds 20", ["one job at a time", "100 jobs/s for 2 s"]),
+        (
+            "latency --only relay rescue failover --rounds 2",
+            ["from enqueue by SQL to claim", "from worker's kill to next claim", "from leader's kill to publish"]
+        ),
+        ("idle --seconds 2", ["leader: memory", "standby: memory", "worker: memory"]),
+        (
+            "enqueue --jobs 2000 --rounds 1 --batch 100",
+            [
+                "client library, confirmed", "requests to the dispatcher, AMQP", "requests to gaia web, HTTP",
+                "gaia.enqueue() in SQL, relayed",
+            ]
+        ),
+        (
+            "workflow --upstreams 10 1500 --jobs 500 --rounds 1",
+            [
+                "10 upstream jobs: enqueue", "1,500 upstream jobs: all at once", "plain jobs, 0 open dependencies",
+                "plain jobs, 1,500 open dependencies",
+            ]
+        ),
+        (
+            "locks --waiters 5 --rounds 3 --locks 50",
+            ["5 waiters for one lock: handovers", "50 locks at once: release"]
+        ),
+        (
+            "subsystems --only api file process mixed --count 8 --rounds 1 --large 2 --seconds 2",
+            ["as jobs: 8 calls", "as jobs: 8 file operations", "as jobs: 8 programs", "mixed: network.download.v1"]
+        ),
+        (
+            "subsystems --only browser --count 3 --rounds 1 --tabs 3 --leases 10 --screenshots 2 --slots 2 --warm 2 --jobs 4",
+            ["minimal script: 2 screenshots", "alone: 3 new tabs, one context", "alone: leases", "as jobs: 3 visits"]
+        ),
+        (
+            "sessions --sessions 5 --rounds 10 --tasks 20 --backlog 50 --only latency throughput backlog",
+            ["from enqueue to session", "throughput", "claim while 50 tasks wait", "gaia web, each second"]
+        ),
+        (
+            "live --clients 20 --seconds 2 --cut-every 1 --cuts 2",
+            [
+                "from publish to client", "broadcast, to the last client", "connections cut and resumed",
+                "events before the cuts, all acknowledged",
+            ]
+        ),
+        (
+            "gateway --rate 200 --rounds 1 --connections 30",
+            [
+                "through the gateway", "keyed", "gateway: processor time of HAProxy", "HAProxy with 30 connections",
+                "the controller", "open requests of the killed instance",
+            ]
+        ),
+        ("page --jobs 200 --rounds 1", ["/jobs: size with assets"]),
+        (
+            "memory --only search store --memories 400 --per-user 100 --searches 5 --stores 20",
+            ["fused", "fused, one tag", "gaia web after the searches", "stores"]
+        ),
+        (
+            "usability --rate 200 --learners 60 --seconds 2 --probes 4 --alerts 25 --cut-seconds 1",
+            [
+                "events stored, until the last", "from publish to the page", "PostgreSQL during the load",
+                "length of the cut",
+            ]
+        ),
+    ]
+
+    @Test("A benchmark prints its results", arguments: commands)
+    func measures(_ command: String, _ figures: [String]) async throws {
+        let (status, program) = try await run("\(command) --json")
+        try #require(status == .exited(0), "\(program.capturedOutput)")
+        let report = try JSONDecoder().decode(Report.self, from: Data(program.standardOutput.utf8))
+        #expect(Set(report.machine.versions.keys) == ["gaia", "RabbitMQ", "PostgreSQL", "librabbitmq", "libpq"])
+        for name in figures {
+            let row = report.rows.first { $0.name == name }?.values.first
+            let time = report.times.first { $0.name == name }?.milliseconds["p50"]
+            #expect(row ?? time ?? 0 > 0, "\(name) in \(program.standardOutput)")
         }
     }
 
     @Test(
         "Invalid options are rejected before any server starts",
         arguments: [
-            ["throughput", "--jobs", "0"], ["floor", "--batch", "5000"], ["latency", "--rate", "0"],
-            ["enqueue", "--batch", "2000"], ["scale", "--ledger", "20", "10"], ["scale", "--types", "1001"],
-            ["peers", "--only", "resque"], ["sessions", "--sessions", "4"],
-            ["peers", "--scripts", "/nowhere"], ["latency", "--plot", "/nowhere/picture.png"],
+            ("throughput --jobs 0", "counts"), ("throughput --jobs 9223372036854775807", "counts"),
+            ("throughput --types 1001", "--types"), ("compare --batch 5000", "--batch"),
+            ("compare --peers --only resque", "resque"), ("compare --peers --scripts /nowhere", "/nowhere"),
+            ("latency --rate 0", "counts"), ("latency --plot /nowhere/picture.png", "/nowhere"),
+            ("enqueue --batch 2000", "--batch"), ("sessions --sessions 4", "--sessions"),
         ])
-    func refuses(_ arguments: [String]) async throws {
-        let (status, output) = try await Program.run(Program.lab, ["bench"] + arguments)
-        #expect(status == .exited(64), "\(output)")
-        #expect(
-            output.contains(arguments[1]) || output.contains("positive") || output.contains("/nowhere"), "\(output)")
+    func refuses(_ command: String, _ reason: String) async throws {
+        let (status, program) = try await run(command)
+        #expect(status == .exited(64) && program.capturedOutput.contains(reason), "\(program.capturedOutput)")
+    }
+
+    /// A benchmark notices by itself when it makes no progress.
+    private func run(_ command: String) async throws -> (ChildProcess.ExitStatus, ChildProcess) {
+        let own = try FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/exe")
+        let program = try ChildProcess.start(
+            executable: URL(filePath: own).deletingLastPathComponent().appending(path: "gaia-bench").path,
+            arguments: command.split(separator: " ").map(String.init),
+            environment: ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("GAIA_") }, output: .capture)
+        return (await program.exitStatus(), program)
     }
 }

@@ -7,7 +7,7 @@ import Testing
 
 @testable import NetworkSubsystem
 
-/// Serialized, because the tests count connections. `gaia bench network` shows how close a download gets to its limit.
+/// Serialized, because the tests count connections. `gaia bench subsystems --only network` shows how close a download gets to its limit.
 @Suite("Limits of network jobs", .serialized, .timeLimit(.minutes(30)))
 struct LimitTests {
     /// By how much a measurement can exceed the limit, as a fraction.

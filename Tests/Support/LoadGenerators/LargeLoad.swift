@@ -69,28 +69,6 @@ extension FileLoad {
     }
 }
 
-extension FileLoad.LargeFigures {
-    /// The results as a table.
-    package var text: String {
-        func padded(_ text: String, _ width: Int) -> String {
-            String(repeating: " ", count: max(0, width - text.count)) + text
-        }
-        var lines = ["one file of \(bytes >> 20) MiB         seconds    MB/s   plain C, seconds"]
-        for row in rows {
-            lines.append(
-                row.operation.padding(toLength: 24, withPad: " ", startingAt: 0)
-                    + padded(String(format: "%.2f", row.seconds), 12)
-                    + padded(String(format: "%.0f", row.megabytesPerSecond), 8)
-                    + padded(row.floorSeconds.map { String(format: "%.2f", $0) } ?? "-", 19))
-        }
-        lines.append(
-            String(
-                format: "resident memory: %.1f MB before, %.1f MB at most", Double(residentBytesBefore) / 1e6,
-                Double(residentBytesPeak) / 1e6))
-        return lines.joined(separator: "\n")
-    }
-}
-
 /// A document of any size. Its items have members of several types, like a typical export.
 private struct LargeDocument {
     let opening, closing, separator: String

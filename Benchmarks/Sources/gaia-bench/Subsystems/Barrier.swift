@@ -24,12 +24,3 @@ final class Barrier: Sendable {
         }
     }
 }
-
-/// How long each lease had to wait.
-final class Waits: Sendable {
-    private let seconds = Mutex<[Double]>([])
-
-    func note(_ wait: Double) { seconds.withLock { $0.append(wait) } }
-
-    var sorted: [Double] { seconds.withLock { $0.sorted() } }
-}

@@ -4,38 +4,29 @@ import ProcessRunner
 
 /// The reference for the browser pool: a minimal Python script that starts the browser with the same options and uses the same
 /// protocol over the same kind of socket.
-package enum BrowserFloor {
+enum BrowserFloor {
     /// The measured times, in seconds.
-    package struct Figures: Sendable {
-        package var coldTabs = 0.0
-        package var coldPages = 0.0
+    struct Figures: Sendable {
+        var coldTabs = 0.0
+        var coldPages = 0.0
         /// One new tab with its own browser context, in a running browser.
-        package var tabMedian = 0.0
-        package var tabMax = 0.0
+        var tabMedian = 0.0
+        var tabMax = 0.0
         /// All visits, each in a new tab that is closed afterwards.
-        package var visits = 0.0
+        var visits = 0.0
         /// All visits, in tabs that were opened before.
-        package var warmVisits = 0.0
+        var warmVisits = 0.0
         /// All screenshots, each in a new tab that is closed afterwards.
-        package var screenshots = 0.0
-
-        package init() {}
+        var screenshots = 0.0
     }
 
     /// The page to visit, and how often.
-    package struct Visits: Sendable {
-        package var url: String
-        package var count: Int
-        package var screenshots: Int
+    struct Visits: Sendable {
+        var url: String
+        var count: Int
+        var screenshots: Int
         /// The number of visits at once.
-        package var slots: Int
-
-        package init(url: String, count: Int, screenshots: Int, slots: Int) {
-            self.url = url
-            self.count = count
-            self.screenshots = screenshots
-            self.slots = slots
-        }
+        var slots: Int
     }
 
     private static let arguments = [
@@ -47,7 +38,7 @@ package enum BrowserFloor {
         _ settings: BrowserPoolSettings, _ tabs: Int, _ visits: Visits
     ) async throws -> Figures {
         guard let browser = settings.executable ?? BrowserExecutable.candidates.first(where: { access($0, X_OK) == 0 })
-        else { throw LoadFailure("no browser is installed") }
+        else { throw failure("no browser is installed") }
         let account = try ProgramAccounts(settings.user).next()
         let user = account.map { "\($0.userID):\($0.groupID)" } ?? ""
         let sandbox = settings.sandbox == .off ? ["--no-sandbox"] : []
@@ -70,7 +61,7 @@ package enum BrowserFloor {
         let numbers = String(decoding: end.output.bytes, as: UTF8.self).split(whereSeparator: \.isWhitespace)
             .compactMap { Double($0) }
         guard numbers.count == 7 else {
-            throw LoadFailure("the script failed: \(String(decoding: end.error.bytes, as: UTF8.self).suffix(500))")
+            throw failure("the script failed: \(String(decoding: end.error.bytes, as: UTF8.self).suffix(500))")
         }
         var figures = Figures()
         (figures.coldTabs, figures.coldPages) = (numbers[0], numbers[1])
@@ -212,10 +203,4 @@ package enum BrowserFloor {
         shutil.rmtree(profile)
         print(first, second, single[5], single[9], cold, warm, pictures)
         """
-}
-
-/// Why the measurement failed.
-package struct LoadFailure: Error, Sendable, CustomStringConvertible {
-    package let description: String
-    init(_ description: String) { self.description = description }
 }

@@ -1,84 +1,40 @@
 import BrowserPool
 import DevTools
-import Glibc
+import FleetHost
+import FleetLab
+import Foundation
 
-/// # BrowserLoad
-///
 /// Measures the browser pool: how fast tabs open and are leased, the memory of idle tabs, and what is left after many leases. The
 /// reference is a minimal script without a pool (``BrowserFloor``).
-package enum BrowserLoad {
-    /// The results. Times are in seconds.
-    package struct Figures: Sendable {
-        /// From the start of the browser to the first lease.
-        package var coldLease = 0.0
-        /// From the start of the browser until all tabs are ready, each with its own browser context.
-        package var coldTabs = 0.0
-        package var tabs = 0
-        /// From the start of the browser until all pages of one job are open, in one browser context.
-        package var coldPages = 0.0
-        package var leaseMedian = 0.0
-        package var leaseP99 = 0.0
-        package var leaseMax = 0.0
-        /// Leases per second.
-        package var leasesPerSecond = 0.0
-        /// How much memory one more idle tab takes.
-        package var bytesPerIdleTab = 0
-        package var before = Footprint()
-        package var after = Footprint()
-        package var floor = BrowserFloor.Figures()
-
-        package init() {}
-    }
-
-    /// The resources of a pool.
-    package struct Footprint: Sendable, Hashable {
-        package var processes = 0
-        /// The open descriptors of this process.
-        package var descriptors = 0
-        /// The files and directories of the browser profiles.
-        package var files = 0
-        package var memoryBytes = 0
-    }
-
+enum BrowserLoad {
     /// - Parameters:
     ///   - settings: the limits for tabs, warm tabs and leases are overwritten. The profile directory should be empty.
     ///   - tabs: the number of tabs to open in a new browser.
-    ///   - leases: the number of leases, two at a time; at least one.
-    ///   - warm: the number of tabs that the pool keeps ready during the leases.
-    ///   - idle: the number of idle tabs for the memory measurement.
-    ///   - visits: the visits of the minimal script. The pool's visits are measured as jobs.
-    package static func measure(
-        _ settings: BrowserPoolSettings, tabs: Int = 100, leases: Int = 1_000, warm: Int = 10, idle: Int = 40,
-        visits: BrowserFloor.Visits
-    ) async throws -> Figures {
-        var figures = Figures()
-        figures.tabs = tabs
-        figures.floor = try await BrowserFloor.measure(settings, tabs, visits)
-        try await measureCold(settings, tabs, &figures)
-        try await measureWarm(settings, leases, warm, &figures)
-        figures.bytesPerIdleTab = try await measureMemory(settings, idle)
-        return figures
+    ///   - leases: the number of leases, two at a time.
+    static func measure(_ settings: BrowserPoolSettings, tabs: Int, leases: Int, _ report: Report) async throws {
+        try await measureCold(settings, tabs, report)
+        try await measureWarm(settings, leases, warm: 10, report)
+        report.add("alone: memory of an idle tab", bytes: try await measureMemory(settings, idle: 40))
     }
 
     // MARK: Cold
 
-    private static func measureCold(_ settings: BrowserPoolSettings, _ tabs: Int, _ figures: inout Figures) async throws
-    {
+    private static func measureCold(_ settings: BrowserPoolSettings, _ tabs: Int, _ report: Report) async throws {
         var settings = settings
         (settings.instancesMax, settings.tabsMax, settings.tabsPerInstanceMax) = (1, tabs, tabs)
         settings.warmTabs = 0
         settings.checkInterval = .milliseconds(500)
         let start = ContinuousClock.now
         let pool = try BrowserPool(settings)
-        figures.coldTabs = try await closing(pool) {
+        try await closing(pool) {
             try await allAtOnce(pool, tabs)
-            return seconds(since: start)
+            report.add("alone: \(tabs) new tabs, a context each", start.secondsAgo, "s")
         }
         let again = ContinuousClock.now
         let other = try BrowserPool(settings)
-        (figures.coldLease, figures.coldPages) = try await closing(other) {
-            try await other.withTab(within: patience) { tab in
-                let lease = seconds(since: again)
+        try await closing(other) {
+            try await other.withTab(within: Lab.stall) { tab in
+                report.add("alone: first tab of a new browser", again.secondsAgo, "s")
                 try await withThrowingDiscardingTaskGroup { group in
                     for _ in 1..<tabs {
                         group.addTask {
@@ -87,7 +43,7 @@ package enum BrowserLoad {
                         }
                     }
                 }
-                return (lease, seconds(since: again))
+                report.add("alone: \(tabs) new tabs, one context", again.secondsAgo, "s", target: 1.5)
             }
         }
     }
@@ -97,7 +53,7 @@ package enum BrowserLoad {
         let gate = Barrier(count)
         try await withThrowingDiscardingTaskGroup { group in
             for _ in 0..<count {
-                group.addTask { try await pool.withTab(within: patience) { _ in await gate.arrive() } }
+                group.addTask { try await pool.withTab(within: Lab.stall) { _ in await gate.arrive() } }
             }
         }
     }
@@ -105,7 +61,7 @@ package enum BrowserLoad {
     // MARK: Warm
 
     private static func measureWarm(
-        _ settings: BrowserPoolSettings, _ leases: Int, _ warm: Int, _ figures: inout Figures
+        _ settings: BrowserPoolSettings, _ leases: Int, warm: Int, _ report: Report
     ) async throws {
         var settings = settings
         (settings.instancesMax, settings.tabsMax, settings.tabsPerInstanceMax) = (1, 64, 64)
@@ -114,40 +70,40 @@ package enum BrowserLoad {
         settings.checkInterval = .milliseconds(500)
         let parent = settings.profileParent
         let pool = try BrowserPool(settings)
-        let waits = Waits()
         try await closing(pool) {
             for _ in 0..<(2 * warm) { try await lease(pool) }
-            figures.before = try await idleFootprint(pool, parent, warm: warm)
+            report.note("Before \(leases) leases: \(try await resources(pool, parent, warm: warm)).")
             let start = ContinuousClock.now
-            try await withThrowingDiscardingTaskGroup { group in
-                for half in 0..<2 {
-                    group.addTask {
-                        for _ in 0..<((leases + half) / 2) { waits.note(try await lease(pool)) }
-                    }
-                }
-            }
-            figures.leasesPerSecond = Double(leases) / seconds(since: start)
-            figures.after = try await idleFootprint(pool, parent, warm: warm)
+            async let first = waits(pool, leases: leases / 2)
+            async let second = waits(pool, leases: (leases + 1) / 2)
+            let spread = Spread(try await first + second)
+            report.add("alone: leases", Double(leases) / start.secondsAgo, "/s")
+            // The table of times has too few digits for these.
+            report.add("alone: lease of a warm tab, p50", spread.p50, "ms")
+            report.add("alone: lease of a warm tab, p99", spread.p99, "ms", target: 50)
+            report.note("After them: \(try await resources(pool, parent, warm: warm)).")
         }
-        let sorted = waits.sorted
-        figures.leaseMedian = sorted[sorted.count / 2]
-        figures.leaseP99 = sorted[sorted.count * 99 / 100]
-        figures.leaseMax = sorted[sorted.count - 1]
+    }
+
+    private static func waits(_ pool: BrowserPool, leases: Int) async throws -> [Duration] {
+        var waits: [Duration] = []
+        for _ in 0..<leases { waits.append(try await lease(pool)) }
+        return waits
     }
 
     /// Leases a tab and runs a short script in it. Returns how long it waited for the tab.
     @discardableResult
-    private static func lease(_ pool: BrowserPool) async throws -> Double {
+    private static func lease(_ pool: BrowserPool) async throws -> Duration {
         let start = ContinuousClock.now
-        return try await pool.withTab(within: patience) { tab in
-            let wait = seconds(since: start)
+        return try await pool.withTab(within: Lab.stall) { tab in
+            let wait = ContinuousClock.now - start
             try await tab.session.send(Runtime.Evaluate("1 + 1"))
             return wait
         }
     }
 
     /// The memory per idle tab: the difference between many idle tabs and one, divided by their number.
-    private static func measureMemory(_ settings: BrowserPoolSettings, _ idle: Int) async throws -> Int {
+    private static func measureMemory(_ settings: BrowserPoolSettings, idle: Int) async throws -> Int {
         var held: [Int] = []
         for warm in [1, 1 + idle] {
             var settings = settings
@@ -157,7 +113,8 @@ package enum BrowserLoad {
             let pool = try BrowserPool(settings)
             try await closing(pool) {
                 try await lease(pool)
-                held.append(try await idleFootprint(pool, settings.profileParent, warm: warm).memoryBytes)
+                try await awaitIdle(pool, warm: warm)
+                held.append(pool.status.memoryBytes)
             }
         }
         return (held[1] - held[0]) / idle
@@ -165,49 +122,25 @@ package enum BrowserLoad {
 
     // MARK: Resources
 
-    /// The resources of a pool when it is idle.
-    private static func idleFootprint(_ pool: BrowserPool, _ parent: String, warm: Int) async throws -> Footprint {
-        let deadline = ContinuousClock.now + patience
+    private static func awaitIdle(_ pool: BrowserPool, warm: Int) async throws {
+        let deadline = ContinuousClock.now + Lab.stall
         while pool.status.warm != warm || pool.status.tabs != warm {
-            guard ContinuousClock.now < deadline else { throw LoadFailure("the pool did not become idle") }
+            guard ContinuousClock.now < deadline else { throw failure("the pool did not become idle") }
             try await Task.sleep(for: .milliseconds(20))
         }
         // Twice the interval at which the pool measures its memory.
         try await Task.sleep(for: .seconds(1))
-        let processes = pool.status.processes
-        return Footprint(
-            processes: processes, descriptors: (0..<65_536).count { fcntl(Int32($0), F_GETFD) >= 0 },
-            files: files(in: parent), memoryBytes: pool.status.memoryBytes)
     }
 
-    private static func files(in path: String) -> Int {
-        guard let directory = opendir(path) else { return 0 }
-        defer { closedir(directory) }
-        var count = 0
-        while let entry = readdir(directory) {
-            let name = withUnsafePointer(to: &entry.pointee.d_name) { pointer in
-                pointer.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
-            }
-            if name == "." || name == ".." { continue }
-            count += 1
-            if entry.pointee.d_type == UInt8(DT_DIR) { count += files(in: "\(path)/\(name)") }
-        }
-        return count
+    private static func resources(_ pool: BrowserPool, _ parent: String, warm: Int) async throws -> String {
+        try await awaitIdle(pool, warm: warm)
+        let descriptors = try FileManager.default.contentsOfDirectory(atPath: "/proc/self/fd").count
+        let files = FileManager.default.enumerator(atPath: parent)?.reduce(0) { count, _ in count + 1 } ?? 0
+        return "\(pool.status.processes) processes, \(descriptors) descriptors, \(files) files, "
+            + Terminal.megabytes(pool.status.memoryBytes)
     }
 
-    // MARK: Time
-
-    /// Longer than any step takes on a working machine.
-    private static let patience: Duration = .seconds(60)
-
-    static func seconds(since start: ContinuousClock.Instant) -> Double { (ContinuousClock.now - start) / .seconds(1) }
-
-    private static func closing<Value>(
-        _ pool: BrowserPool, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
-    ) async throws -> Value {
-        let result: Result<Value, any Error>
-        do { result = .success(try await body()) } catch { result = .failure(error) }
-        await pool.close()
-        return try result.get()
+    private static func closing(_ pool: BrowserPool, _ body: () async throws -> Void) async throws {
+        try await withCleanup(body) { await pool.close() }
     }
 }

@@ -20,19 +20,6 @@ set state = 'discarded', output = null,
 from generate_series($1::int8, $2::int8) n
 where subsystem = 'gaia' and key = md5(n::text);
 
--- name: ledgerSize
--- The size of the job table, and its number of rows.
-select pg_table_size('gaia.job') as table_bytes, pg_indexes_size('gaia.job') as index_bytes,
-    (select count(*) from gaia.job) as jobs;
-
--- name: countDone
--- The number of succeeded jobs whose keys have this prefix. $1 prefix
-select count(*) from gaia.job where state = 'succeeded' and starts_with(key, $1);
-
--- name: endsDone
--- When the succeeded jobs whose keys have this prefix ended: seconds since 1970, in order. $1 prefix
-select extract(epoch from finished_at)::float8 from gaia.job where state = 'succeeded' and starts_with(key, $1) order by 1;
-
 -- name: dependencyOpen
 -- Whether the leader has any dependency left to review.
 select exists (select from gaia.dependency where state in ('waiting', 'blocked'));

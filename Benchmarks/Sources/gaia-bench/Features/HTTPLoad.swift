@@ -1,6 +1,3 @@
-import FleetCommands
-import FleetConfiguration
-import FleetModel
 import FleetStack
 import Foundation
 
@@ -83,9 +80,9 @@ struct HTTPLoad: Sendable {
     private func outcome(of process: ChildProcess, within limit: Duration) async throws -> Outcome {
         guard await process.exitStatus(within: limit)?.isSuccess == true,
             let line = process.standardOutput.split(separator: "\n").last, line.hasPrefix("{")
-        else { throw ProcessFailure(.workFailed, "wrk failed: \(process.capturedOutput)") }
+        else { throw failure("wrk failed: \(process.capturedOutput)") }
         let outcome = try JSONDecoder().decode(Outcome.self, from: Data(line.utf8))
-        guard outcome.requests > 0 else { throw ProcessFailure(.workFailed, "\(url) answered no request") }
+        guard outcome.requests > 0 else { throw failure("\(url) answered no request") }
         return outcome
     }
 }

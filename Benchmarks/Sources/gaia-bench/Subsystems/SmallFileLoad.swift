@@ -2,70 +2,26 @@ import CFloors
 import FileSubsystem
 import Foundation
 import Glibc
+import LoadGenerators
 
 extension FileLoad {
-    /// The results for many small operations at once.
-    package struct MixedFigures: Encodable, Sendable {
-        package let operations: Int
-        package let threads: Int
-        /// From the first operation's start to the last one's end, for each round.
-        package let milliseconds: [Double]
-        /// The same operations with as many threads in plain C. The rounds alternate.
-        package let floorMilliseconds: [Double]
-        /// Percentiles over the operations of all rounds, measured from the start of the round.
-        package let latencyMilliseconds: [String: Double]
-        package let kinds: [String: Int]
-
-        package var median: Double { Self.median(milliseconds) }
-        package var floorMedian: Double { Self.median(floorMilliseconds) }
-
-        private static func median(_ values: [Double]) -> Double { values.sorted()[values.count / 2] }
-    }
-
-    /// Runs operations of all kinds at once, in several rounds. Each round has its own directory.
-    package static func mixed(
-        operations count: Int = 500, rounds: Int = 7, in parent: String, settings: FileSettings = FileSettings()
-    ) async throws -> MixedFigures {
-        try await withDirectory(in: parent) { directory in
+    /// Runs operations of all kinds at once, in turns with plain C. Each round has its own directory.
+    static func small(operations count: Int, rounds: Int, in directory: String, _ report: Report) async throws {
+        try await withDirectory(in: directory) { directory in
+            let settings = FileSettings()
             let bench = try Bench(directory, settings)
-            var (taken, floor, latencies) = ([Double](), [Double](), [Double]())
-            // Round 0 is a warm-up and is not counted.
             for round in 0...rounds {
                 let ours = try MixedPlan(count: count, in: directory, "round-\(round)")
-                let theirs = try MixedPlan(count: count, in: directory, "floor-\(round)")
-                let floorSeconds = try theirs.runFloor(threads: settings.threads)
-                let (seconds, each) = try await ours.run(bench)
+                let floor = try MixedPlan(count: count, in: directory, "floor-\(round)").runFloor(
+                    threads: settings.threads)
+                let seconds = try await ours.run(bench)
+                // Round 0 is a warm-up.
                 if round == 0 { continue }
-                taken.append(seconds * 1e3)
-                floor.append(floorSeconds * 1e3)
-                latencies += each.map { $0 * 1e3 }
+                report.add("plain C: \(count) file operations", floor * 1_000, "ms")
+                report.add("alone: \(count) file operations", seconds * 1_000, "ms", target: 100)
             }
             await bench.subsystem.close()
-            latencies.sort()
-            func percentile(_ part: Double) -> Double { latencies[Int(Double(latencies.count - 1) * part)] }
-            return MixedFigures(
-                operations: count, threads: settings.threads, milliseconds: taken, floorMilliseconds: floor,
-                latencyMilliseconds: ["p50": percentile(0.5), "p95": percentile(0.95), "p99": percentile(0.99)],
-                kinds: Dictionary(grouping: MixedPlan.cycle, by: \.rawValue).mapValues(\.count))
         }
-    }
-}
-
-extension FileLoad.MixedFigures {
-    /// The results as text.
-    package var text: String {
-        let mix = kinds.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { "\($0.key) \($0.value)" }
-        return String(
-            format: """
-                %d operations at once, %d threads, %d rounds (of %d: %@)
-                handlers          %.1f ms (%.1f to %.1f)
-                plain C           %.1f ms (%.1f to %.1f)
-                an operation      p50 %.1f ms, p95 %.1f ms, p99 %.1f ms after the round's start
-                """,
-            operations, threads, milliseconds.count, MixedPlan.cycle.count, mix.joined(separator: ", "), median,
-            milliseconds.min() ?? 0, milliseconds.max() ?? 0, floorMedian, floorMilliseconds.min() ?? 0,
-            floorMilliseconds.max() ?? 0, latencyMilliseconds["p50"] ?? 0, latencyMilliseconds["p95"] ?? 0,
-            latencyMilliseconds["p99"] ?? 0)
     }
 }
 
@@ -129,18 +85,14 @@ private struct MixedPlan: Sendable {
     }
 
     /// - Returns: the seconds for all operations, and for each.
-    func run(_ bench: FileLoad.Bench) async throws -> (Double, [Double]) {
+    func run(_ bench: FileLoad.Bench) async throws -> Double {
         let begin = ContinuousClock.now
-        let each = try await withThrowingTaskGroup(of: Double.self) { group in
+        try await withThrowingDiscardingTaskGroup { group in
             for (index, operation) in operations.enumerated() {
-                group.addTask {
-                    try await run(operation, "\(name)-\(index)", bench)
-                    return (ContinuousClock.now - begin) / .seconds(1)
-                }
+                group.addTask { try await run(operation, "\(name)-\(index)", bench) }
             }
-            return try await group.reduce(into: []) { $0.append($1) }
         }
-        return ((ContinuousClock.now - begin) / .seconds(1), each)
+        return begin.secondsAgo
     }
 
     private func run(_ operation: Operation, _ key: String, _ bench: FileLoad.Bench) async throws {

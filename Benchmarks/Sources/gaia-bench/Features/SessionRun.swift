@@ -1,13 +1,13 @@
-import AMQPClient
 import CurlClient
-import FleetBroker
-import FleetCommands
-import FleetConfiguration
+import FleetHost
+import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
 import FleetWeb
 import Foundation
+import PullWorkersFeature
+import SessionsFeature
 import Synchronization
 
 /// The phases of `./gaia bench sessions`.
@@ -21,52 +21,50 @@ final class SessionRun: Sendable {
         var succeeded: Set<String> = []
         /// When the lease of each killed session ended.
         var leaseEnds: [String: Double] = [:]
-        var webBytes: [Int] = []
     }
 
-    private let options: BenchCommand.Sessions
-    private let fleet: Fleet
-    private let stack: Stack
-    private let producer: JobProducer
+    private let options: SessionsBench
+    private let lab: Lab
     private let url, secret: String
     private let state = Mutex(State())
     private let names = (1...SessionRun.hosts).map { "host-\($0)" }
 
-    init(
-        _ options: BenchCommand.Sessions, _ fleet: Fleet, _ stack: Stack, _ producer: JobProducer, url: String,
-        secret: String
-    ) {
-        (self.options, self.fleet, self.stack) = (options, fleet, stack)
-        (self.producer, self.url, self.secret) = (producer, url, secret)
+    init(_ options: SessionsBench, _ lab: Lab, url: String, secret: String) {
+        (self.options, self.lab, self.url, self.secret) = (options, lab, url, secret)
     }
 
+    private var fleet: Fleet { lab.fleet }
+    private var report: Report { lab.report }
     private var lessons: Int { min(options.lessons, options.sessions / Self.hosts) }
 
-    func measure(_ results: AMQPConsumer) async throws -> SessionFigures {
-        async let _: Void = read(results)
-        async let _: Void = sampleMemory()
+    func measure(_ results: ResultQueue) async throws {
+        // Each phase notices by itself if results are missing.
+        async let _: Void = results.read(stall: .seconds(86_400)) { batch in
+            state.withLock { $0.succeeded.formUnion(batch.filter { $0.failure == nil }.map(\.key)) }
+            return false
+        }
         try await startSessions()
-        var figures = SessionFigures(sessions: options.sessions, lessons: lessons)
-        figures.webIdleBytes = fleet.residentBytes(of: "web") ?? 0
-        if options.only.contains(.latency) { figures.latency = try await latency() }
-        if options.only.contains(.throughput) { figures.tasksPerMinute = try await throughput() }
-        if options.only.contains(.outage) { figures.outage = try await outage() }
-        if options.only.contains(.kill) { figures.kill = try await kill() }
+        report.add("gaia web, all sessions waiting", bytes: lab.largest(["web"]))
+        async let _: Void = lab.sampleWebMemory()
+        if options.only.contains(.latency) { try await latency() }
+        if options.only.contains(.throughput) { try await throughput() }
+        if options.only.contains(.outage) { try await outage() }
+        if options.only.contains(.kill) { try await kill() }
         try await awaitOutcomes()
         try await fleet.stop(names)
-        figures.doubled = try doubled()
-        (figures.tasks, figures.lost) = state.withLock { ($0.enqueued.count, $0.enqueued.count - $0.succeeded.count) }
-        if options.only.contains(.backlog) { figures.backlog = try await backlog() }
-        figures.webBytes = state.withLock { $0.webBytes }
-        figures.webPeakBytes = max(figures.webIdleBytes, figures.webBytes.max() ?? 0)
-        await results.close()
-        return figures
+        let (tasks, lost) = state.withLock { ($0.enqueued.count, $0.enqueued.count - $0.succeeded.count) }
+        let doubled = try doubled()
+        let verdict = "Of \(Terminal.grouped(tasks)) tasks, \(lost) were lost and \(doubled) had two valid tokens."
+        report.note("\(options.sessions) sessions in \(lessons) lessons. \(verdict)")
+        if lost + doubled > 0 { report.fail(verdict) }
+        if options.only.contains(.backlog) { try await backlog() }
     }
 
     private func startSessions() async throws {
         for (index, name) in names.enumerated() {
             let count = (options.sessions + index) / Self.hosts
-            try fleet.start("bench session-host --url \(url) --sessions \(count) --lessons \(lessons)", name: name)
+            try fleet.start(
+                "session-host --url \(url) --sessions \(count) --lessons \(lessons)", name: name, program: "gaia-bench")
         }
         try await awaitRows("sessions wait", options.sessions, in: "gaia.pull_worker where poll > 0")
         // The first task also waits until gaia web consumes its queue.
@@ -76,42 +74,45 @@ final class SessionRun: Sendable {
 
     // MARK: Phases
 
-    private func latency() async throws -> Spread {
+    private func latency() async throws {
         try await enqueue("latency", count: options.rounds, perSecond: Double(options.rate))
         try await awaitResults("latency")
         let enqueued = state.withLock { $0.enqueued }
-        return Spread(
-            try events("latency").compactMap { key, events in enqueued[key].map { Duration.seconds(events[0].at - $0) }
-            })
+        let times = try events("latency").compactMap { key, events in
+            enqueued[key].map { Duration.seconds(events[0].at - $0) }
+        }
+        report.add("from enqueue to session", times: times)
     }
 
-    private func throughput() async throws -> Double {
+    private func throughput() async throws {
         let begin = ContinuousClock.now
         try await enqueue("throughput", 0..<options.tasks)
         try await awaitResults("throughput")
-        return Double(options.tasks) * 60 / (ContinuousClock.now - begin).inSeconds
+        report.add("throughput", Double(options.tasks) * 60 / begin.secondsAgo, "tasks/min")
     }
 
-    private func outage() async throws -> SessionFigures.Outage {
+    private func outage() async throws {
         // The sessions finish these tasks while the database is down.
         try await enqueue("held", 0..<options.sessions, milliseconds: options.outage * 500)
         try await awaitRows("tasks claimed", options.sessions, in: "gaia.job where key like 'held-%' and token > 0")
-        try await stack.database.stop()
+        try await lab.stack.database.stop()
         let stopped = SessionEvent.now
         try await enqueue(
             "outage", count: options.sessions, perSecond: Double(options.sessions) / Double(options.outage))
-        try await stack.database.startAgain()
+        try await lab.stack.database.startAgain()
         let back = SessionEvent.now
         try await awaitResults("outage")
         let recovery = SessionEvent.now - back
         try await awaitOutcomes()
         let held = try events("held").values.filter { events in events.last { $0.at < stopped }?.kind == .claimed }
-        return SessionFigures.Outage(
-            seconds: back - stopped, recoverySeconds: recovery, held: held.count,
-            kept: held.count { $0.map(\.kind) == [.claimed, .completed] })
+        report.add("database down for", back - stopped, "s")
+        report.add("from its return to the last result", recovery, "s")
+        report.add("tasks that sessions had at its stop", count: held.count)
+        report.add(
+            "of these, completed with the same token", count: held.count { $0.map(\.kind) == [.claimed, .completed] })
     }
 
-    private func kill() async throws -> SessionFigures.Kill {
+    private func kill() async throws {
         // Tasks of 3 s keep 60 % of the sessions busy, until after the end of the leases.
         let rate = Double(options.sessions) / 5
         async let load: Void = enqueue(
@@ -137,25 +138,27 @@ final class SessionRun: Sendable {
             guard let token = Int(row[1]), let end = ends[row[2]] else { return nil }
             return events[row[0]]?.first { $0.token > token }.map { .seconds($0.at - end) }
         }
-        return SessionFigures.Kill(
-            sessions: ends.count, hadToMove: claims.count,
-            moves: try await number(
-                "select coalesce(sum(token - 1), 0) from gaia.job where key like 'kill-%' and token > 1"),
-            afterLease: Spread(times))
+        let moves = try await number(
+            "select coalesce(sum(token - 1), 0) from gaia.job where key like 'kill-%' and token > 1")
+        report.add("sessions killed", count: ends.count)
+        report.add("tasks that had to move", count: claims.count)
+        report.add("moves", count: moves)
+        report.add("from lease end to another session", times: times)
     }
 
-    private func backlog() async throws -> SessionFigures.Backlog {
+    private func backlog() async throws {
         let count = options.backlog + options.rounds
-        Progress.shared.show("backlog: publishing \(Terminal.grouped(count)) tasks …")
+        showProgress("backlog: publishing \(Terminal.grouped(count)) tasks …")
         try await enqueue("backlog", 0..<count)
         try await awaitRows("tasks wait", count, in: "gaia.offer")
         let curl = CurlMulti()
-        let client = PullClient(urls: [url], token: secret, curl: curl, patience: benchStall)
-        let result: Result<[Duration], any Error>
-        do { result = .success(try await timeClaims(client)) } catch { result = .failure(error) }
-        await curl.close()
-        return SessionFigures.Backlog(
-            waiting: try await number("select count(*) from gaia.offer"), claim: Spread(try result.get()))
+        let client = PullClient(urls: [url], token: secret, curl: curl, patience: Lab.stall)
+        let times = try await withCleanup {
+            try await timeClaims(client)
+        } cleanup: {
+            await curl.close()
+        }
+        report.add("claim while \(Terminal.grouped(options.backlog)) tasks wait", times: times)
     }
 
     private func timeClaims(_ client: PullClient) async throws -> [Duration] {
@@ -164,7 +167,7 @@ final class SessionRun: Sendable {
         let owner = try await client.register(profile).owner
         var times: [Duration] = []
         // A claim gets nothing while the tasks are still reserved for the stopped sessions. Such claims are not counted.
-        try await wait("claims", for: options.rounds, every: .zero) {
+        try await lab.wait(for: options.rounds, "claims", every: .zero) {
             let begin = ContinuousClock.now
             if let job = try await client.send(.claim, as: owner, ["request": .string(UUID().uuidString)])["jobs"]?[0] {
                 times.append(ContinuousClock.now - begin)
@@ -199,9 +202,7 @@ final class SessionRun: Sendable {
                 return try Job(task, key: "\(phase)-\(number)")
             }
             state.withLock { for job in jobs { $0.enqueued[job.key] = SessionEvent.now } }
-            if let open = await producer.enqueue(jobs).first(where: { $0 != .queued }) {
-                throw ProcessFailure(.workFailed, "a task could not be published: \(open)")
-            }
+            try await lab.publish(jobs)
         }
     }
 
@@ -211,28 +212,13 @@ final class SessionRun: Sendable {
         try await withThrowingDiscardingTaskGroup { group in
             for number in 0..<count {
                 group.addTask { try await self.enqueue(phase, number..<number + 1, milliseconds: milliseconds) }
-                if number.isMultiple(of: 10) { Progress.shared.show("\(Progress.bar(number, of: count)) \(phase)") }
+                if number.isMultiple(of: 10) { showProgress(number, of: count, phase) }
                 try await Task.sleep(until: begin + .seconds(Double(number + 1) / perSecond))
             }
         }
     }
 
     // MARK: Observing
-
-    private func read(_ results: AMQPConsumer) async {
-        for await batch in results.deliveries {
-            let keys = batch.compactMap { ResultID($0) }.filter(\.hasSucceeded).map(\.key)
-            state.withLock { $0.succeeded.formUnion(keys) }
-            results.acknowledge(batch.map(\.tag))
-        }
-    }
-
-    private func sampleMemory() async throws {
-        while let bytes = fleet.residentBytes(of: "web") {
-            state.withLock { $0.webBytes.append(bytes) }
-            try await Task.sleep(for: .seconds(1))
-        }
-    }
 
     /// The events of each task whose key has this prefix, in the order of time.
     private func events(_ prefix: String = "") throws -> [String: [SessionEvent]] {
@@ -245,12 +231,12 @@ final class SessionRun: Sendable {
     }
 
     private func rows(_ sql: String) async throws -> [[String]] {
-        try await stack.database.psql(sql).split(separator: "\n").map { $0.split(separator: "|").map(String.init) }
+        try await lab.stack.database.psql(sql).split(separator: "\n").map { $0.split(separator: "|").map(String.init) }
     }
 
     private func number(_ sql: String) async throws -> Int {
         guard let number = try await rows(sql).first?.first.flatMap({ Int($0) }) else {
-            throw ProcessFailure(.internalError, "the database returned no number for: \(sql)")
+            throw failure("the database returned no number for: \(sql)")
         }
         return number
     }
@@ -259,8 +245,8 @@ final class SessionRun: Sendable {
 
     /// Tasks that get no result are counted as lost at the end.
     private func awaitResults(_ phase: String) async throws {
-        try await wait(
-            "results (\(phase))", for: state.withLock { $0.enqueued.count }, every: .milliseconds(50), isRequired: false
+        try await lab.wait(
+            for: state.withLock { $0.enqueued.count }, "results (\(phase))", every: .milliseconds(50), isRequired: false
         ) {
             state.withLock { $0.succeeded.count }
         }
@@ -270,34 +256,14 @@ final class SessionRun: Sendable {
     private func awaitOutcomes() async throws {
         let killed = state.withLock { $0.leaseEnds }
         func live() throws -> [SessionEvent] { try events().values.joined().filter { killed[$0.session] == nil } }
-        try await wait("claims ended", for: live().count { $0.kind == .claimed }) {
+        try await lab.wait(for: live().count { $0.kind == .claimed }, "claims ended", every: .milliseconds(500)) {
             try live().count { $0.kind != .claimed }
         }
     }
 
     private func awaitRows(_ what: String, _ goal: Int, in source: String) async throws {
-        try await wait(what, for: goal) { try await number("select count(*) from \(source)") }
-    }
-
-    /// Polls until a count reaches its goal, or has not risen for ``benchStall``.
-    private func wait(
-        _ what: String, for goal: Int, every pause: Duration = .milliseconds(500), isRequired: Bool = true,
-        _ count: () async throws -> Int
-    ) async throws {
-        var (most, since) = (0, ContinuousClock.now)
-        while ContinuousClock.now - since < benchStall {
-            let now = try await count()
-            if now >= goal { return }
-            if now > most { (most, since) = (now, .now) }
-            if let name = fleet.ended() {
-                let log = try String(contentsOfFile: fleet.logFile(of: name), encoding: .utf8)
-                throw ProcessFailure(
-                    .internalError, "\(name) has ended. The end of its log: \(String(log.suffix(500)))")
-            }
-            Progress.shared.show(
-                "\(Progress.bar(now, of: goal)) \(Terminal.grouped(now)) of \(Terminal.grouped(goal)) \(what)")
-            try await Task.sleep(for: pause)
+        try await lab.wait(for: goal, what, every: .milliseconds(500)) {
+            try await number("select count(*) from \(source)")
         }
-        if isRequired { throw ProcessFailure(.workFailed, "no progress for \(benchStall): \(most) of \(goal) \(what)") }
     }
 }

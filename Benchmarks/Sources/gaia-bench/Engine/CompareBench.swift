@@ -1,0 +1,130 @@
+import ArgumentParser
+import FleetHost
+import FleetLab
+import FleetModel
+import FleetStack
+import FleetStore
+import Foundation
+
+struct CompareBench: Benchmark {
+    static let configuration = CommandConfiguration(
+        commandName: "compare", abstract: "Compare the workers with a loop in C, or with other job queues.",
+        discussion: """
+            All process the same backlog of no-op jobs in turns. The time starts when 5 % of the jobs are done.
+
+            The loop in C has no handlers, leases or retries. With the ledger's own statements it shows what the workers' code \
+            costs. On a table with only a key, a state and a token it also shows what the ledger costs. Its steps are also \
+            measured alone, on one connection.
+
+            With --peers, each system has its default settings, except that it must not lose a job when a worker stops normally. \
+            The programs for them are in Benchmarks/peers, and ./gaia installs their packages.
+            """)
+
+    enum Peer: String, CaseIterable, ExpressibleByArgument { case sidekiq, dramatiq, taskiq, celery, procrastinate }
+
+    private enum Case {
+        case workers, broker
+        case loop(isBare: Bool)
+        case peer(Peer, isTuned: Bool)
+    }
+
+    @Option(help: "The number of jobs in each measurement.")
+    var jobs = 150_000
+    @Option(help: "The number of rounds.")
+    var rounds = 3
+    @Option(help: "The number of worker processes of each system, and of loops in C.")
+    var workers = 2
+    @Option(help: "The number of jobs that a loop in C handles at once.")
+    var batch = 250
+    @Flag(help: "Compare with other job queues instead of C.")
+    var peers = false
+    @Option(parsing: .upToNextOption, help: "For --peers: the systems to measure.")
+    var only = Peer.allCases
+    @Flag(help: "For --peers: also measure their fastest settings, with hundreds of prefetched jobs per process.")
+    var tuned = false
+    @Option(help: "For --peers: a Python interpreter that has the packages.")
+    var python = "python3"
+    @Option(help: "For --peers: the directory of the programs.")
+    var scripts = "Benchmarks/peers"
+    @OptionGroup var output: OutputOptions
+
+    func validate() throws {
+        try checkCounts(jobs, rounds, workers)
+        // The broker sends no more at once.
+        try check("batch", [batch], in: 1...2_000)
+        if peers, !FileManager.default.isReadableFile(atPath: "\(scripts)/peers.py") {
+            throw ValidationError("--scripts: \(scripts)/peers.py does not exist")
+        }
+    }
+
+    private var others: [Case] {
+        guard peers else { return [.broker, .loop(isBare: true), .loop(isBare: false)] }
+        // For Sidekiq, no setting made a difference.
+        return only.flatMap { peer in
+            (tuned && peer != .sidekiq ? [false, true] : [false]).map { Case.peer(peer, isTuned: $0) }
+        }
+    }
+
+    func measure(_ report: Report) async throws {
+        try await Lab.run(report, settings: Lab.manySlots) { lab in
+            let floor = LedgerFloor(lab: lab, jobs: jobs, batch: Int32(batch))
+            try await floor.prepare()
+            try await inTurns([.workers] + others, rounds: rounds) { try await measure($0, $1, lab, floor) }
+        }
+        for row in report.contents.rows where row.name != "gaia" && (peers || row.name.hasPrefix("whole loop")) {
+            report.addRatio("gaia", to: row.name)
+        }
+        report.note(
+            "gaia: no confirmed job is lost, one outcome per job; synchronous commits; results stored and confirmed")
+    }
+
+    private func measure(_ one: Case, _ keys: String, _ lab: Lab, _ floor: LedgerFloor) async throws {
+        switch one {
+        case .workers:
+            let outcome = try await lab.run(backlog: Load(count: jobs, keys: keys)) {
+                try lab.launch("dispatcher")
+                return try lab.launch("worker", count: workers)
+            }
+            try await lab.fleet.stop()
+            lab.report.add("gaia", outcome.steadyPerSecond, "jobs/s")
+        case .broker:
+            lab.report.add("publish 300 bytes, confirmed", try await floor.publish(keys), "messages/s")
+            lab.report.add("consume, acknowledged", try await floor.consume(), "messages/s")
+        case .loop(let isBare):
+            // The statements name a new worker each time, because a dispatcher has ended the epoch of the one before.
+            let (name, sql) =
+                try await isBare ? ("bare table", FloorStatements.bare) : ("ledger", lab.store.floorStatements())
+            lab.report.add(
+                "claim and complete, \(name)", try await floor.claimAndComplete(sql, "alone-\(keys)"), "jobs/s")
+            lab.report.add("whole loop in C, \(name)", try await floor.loop(sql, keys, threads: workers), "jobs/s")
+        case .peer(let peer, let isTuned): try await measure(peer, isTuned: isTuned, lab)
+        }
+    }
+
+    private struct PeerOutput: Decodable {
+        let version, broker, settings, keeps: String
+        let jobsPerSecond: Double
+    }
+
+    private func measure(_ peer: Peer, isTuned: Bool, _ lab: Lab) async throws {
+        let (name, environment) = (isTuned ? "\(peer), tuned" : "\(peer)", lab.stack.environment)
+        let arguments: [String] = [
+            "\(scripts)/peers.py", peer.rawValue, "--jobs", "\(jobs)", "--processes", "\(workers)",
+            "--directory", "\(lab.stack.directory)/peers", "--amqp-url", environment["GAIA_AMQP_URL"] ?? "",
+            "--database-url", environment["GAIA_DATABASE_URL"] ?? "",
+        ]
+        let child = try ChildProcess.start(
+            executable: python, arguments: arguments + (isTuned ? ["--tuned"] : []), output: .capture)
+        let status = await child.exitStatus()
+        let lines = child.capturedOutput.split(separator: "\n")
+        guard status.isSuccess, let line = lines.last(where: { $0.hasPrefix("{") }) else {
+            // If a system is not installed, the others are still measured.
+            return lab.report.note("\(name) was not measured: \(lines.last.map(String.init) ?? "\(status)")")
+        }
+        let decoder = JSONDecoder()
+        decoder.keyDecodingStrategy = .convertFromSnakeCase
+        let said = try decoder.decode(PeerOutput.self, from: Data(line.utf8))
+        lab.report.add(name, said.jobsPerSecond, "jobs/s")
+        lab.report.note("\(name): version \(said.version); \(said.broker); \(said.settings); guarantees: \(said.keeps)")
+    }
+}

@@ -1,0 +1,195 @@
+import AMQPClient
+import ArgumentParser
+import FleetHost
+import FleetLab
+import FleetModel
+import FleetStore
+import Foundation
+
+struct LatencyBench: Benchmark {
+    static let configuration = CommandConfiguration(
+        commandName: "latency", abstract: "The time until a job runs, normally and after a failure.",
+        discussion: """
+            Each phase has its own servers. The numbers are the defaults of --rounds.
+
+            result: from publish to result, one job at a time (500), and then at a steady rate. At that rate, the time begins \
+            when a job was due to be published, so a delay counts for all jobs that it affects.
+            relay: from the commit of an enqueue by SQL to the claim (500).
+            urgent: from the confirm of an urgent job to its claim, while 10,000 others fill all slots and the queue (100).
+            rescue: from SIGKILL of a worker until another has claimed its job (50).
+            failover: from SIGKILL of the leader until the next one has published a job (100).
+            republish: until a job is claimed whose message is lost, while 500 to 1,000 others are in the queue (5).
+            """)
+
+    enum Phase: String, CaseIterable, ExpressibleByArgument { case result, relay, urgent, rescue, failover, republish }
+
+    @Option(parsing: .upToNextOption, help: "The phases to run.")
+    var only = [Phase.result]
+    @Option(help: "The number of measurements in each phase.")
+    var rounds: Int?
+    @Option(help: "For result: the jobs per second.")
+    var rate = 1_000
+    @Option(help: "For result: the seconds to publish at this rate.")
+    var seconds = 30
+    @Option(help: "For result: the number of worker processes.")
+    var workers = 2
+    @Option(help: "For republish: the number of finished jobs in the ledger.")
+    var finished = 1_000_000
+    @OptionGroup var output: OutputOptions
+
+    func validate() throws { try checkCounts(rounds ?? 1, rate, seconds, workers, orZero: finished) }
+
+    func measure(_ report: Report) async throws {
+        for phase in only {
+            let settings = ["GAIA_WORKER_SUBSYSTEMS": "gaia", "GAIA_RETENTION_SUCCEEDED_HOURS": "8760"]
+            try await Lab.run(report, settings: phase == .republish ? settings : [:]) { lab in
+                switch phase {
+                case .result: try await result(lab)
+                case .relay: report.add("from enqueue by SQL to claim", times: try await relay(lab))
+                case .urgent: report.add("from urgent publish to claim", times: try await urgent(lab))
+                case .rescue: report.add("from worker's kill to next claim", times: try await rescue(lab))
+                case .failover: report.add("from leader's kill to publish", times: try await failover(lab))
+                case .republish: report.add("from lost message to claim", times: try await republish(lab))
+                }
+            }
+        }
+    }
+
+    private func result(_ lab: Lab) async throws {
+        try await lab.start(workers: workers)
+        // The first jobs prepare statements and fill caches.
+        let (warmUp, singles) = (50, rounds ?? 500)
+        let alone = try await lab.keepRunning([.noop], each: 1, keys: "single-") { $0 < warmUp + singles }
+        lab.report.add("one job at a time", times: Array(alone[0].times.dropFirst(warmUp)))
+        try await lab.withResults { results in
+            let (keys, count, begin) = ("steady-", rate * seconds, ContinuousClock.now + .milliseconds(100))
+            async let offering: Void = offer(count, keys, from: begin, lab)
+            var times: [Int: Duration] = [:]
+            try await results.read { batch in
+                let now = ContinuousClock.now
+                for result in batch where result.key.hasPrefix(keys) {
+                    guard let number = Int(result.key.dropFirst(keys.count)), times[number] == nil else { continue }
+                    times[number] = now - due(number, begin)
+                }
+                return times.count == count
+            }
+            try await offering
+            lab.report.add("\(Terminal.grouped(rate)) jobs/s for \(seconds) s", times: Array(times.values))
+        }
+    }
+
+    private func due(_ number: Int, _ begin: ContinuousClock.Instant) -> ContinuousClock.Instant {
+        begin + .seconds(number) / rate
+    }
+
+    /// Publishes each job when it is due, and does not wait for the broker's confirms.
+    private func offer(_ count: Int, _ keys: String, from begin: ContinuousClock.Instant, _ lab: Lab) async throws {
+        try await withThrowingDiscardingTaskGroup { group in
+            var next = 0
+            while next < count {
+                try await Task.sleep(until: due(next, begin), tolerance: .zero)
+                let (now, first) = (ContinuousClock.now, next)
+                while next < count, due(next, begin) <= now { next += 1 }
+                let jobs = (first..<next).map { JobKind.noop.job(keys, $0) }
+                group.addTask { try await lab.publish(jobs) }
+                if first / rate != next / rate { showProgress(next, of: count, "jobs") }
+            }
+        }
+    }
+
+    private func relay(_ lab: Lab) async throws -> [Duration] {
+        try await lab.start(workers: 1)
+        return try await timeRounds(rounds ?? 500) { key in
+            try await lab.store.enqueueBySQL(NoopParameters(), key: key)
+            return try await lab.wait(forJob: key) { $0.claimedAt != nil }
+        }
+    }
+
+    private func urgent(_ lab: Lab) async throws -> [Duration] {
+        try await lab.start(workers: 2)
+        // The jobs take different times. Otherwise all slots would become free at once.
+        try await lab.publish(
+            (1...10_000).map { try Job(NoopParameters(ms: 200 + $0 * 7_919 % 401), key: "slow-\($0)") })
+        let times = try await timeRounds(rounds ?? 100) { key in
+            var job = try Job(NoopParameters(), key: key)
+            job.isUrgent = true
+            try await lab.publish([job])
+            return try await lab.wait(forJob: key) { $0.claimedAt != nil }
+        }
+        guard try await AMQPSession.withConnection(lab.amqp, { try await $0.waitingNoops() }) > 0 else {
+            throw failure("the other jobs ended before the last round; use fewer --rounds")
+        }
+        return times
+    }
+
+    private func rescue(_ lab: Lab) async throws -> [Duration] {
+        try await lab.start(workers: 2)
+        return try await timeRounds(rounds ?? 50) { key in
+            try await lab.store.enqueueBySQL(NoopParameters(ms: 600_000), key: key)
+            try await lab.wait(forJob: key) { $0.state == "running" }
+            guard let first = try await lab.store.job(key, subsystem: "gaia").first, let victim = first.worker else {
+                throw failure("the ledger does not name the worker that runs \(key)")
+            }
+            try await lab.fleet.killAndWait(victim)
+            let time = try await lab.wait(forJob: key) { $0.token > first.token && $0.state == "running" }
+            _ = try await lab.store.cancel(JobIdentity(subsystem: "gaia", key: key), reason: "the round has ended")
+            try lab.launch("worker")
+            try await lab.wait(forJob: key) { $0.state == "cancelled" }
+            try await lab.awaitReady(workers: 2)
+            return time
+        }
+    }
+
+    private func failover(_ lab: Lab) async throws -> [Duration] {
+        try await lab.fleet.awaitOutput(of: lab.launch("dispatcher", count: 3), containing: "serves")
+        try await lab.awaitReady(workers: 0)
+        return try await timeRounds(rounds ?? 100) { key in
+            guard let leader = try await lab.store.leader(), leader.leads else { throw failure("no dispatcher leads") }
+            try await lab.fleet.killAndWait(leader.name)
+            let time = try await ContinuousClock().measure {
+                try await lab.store.enqueueBySQL(NoopParameters(), key: key)
+                try await lab.wait(forJob: key) { $0.state != "scheduled" }
+            }
+            try await lab.fleet.awaitOutput(of: lab.launch("dispatcher"), containing: "serves")
+            return time
+        }
+    }
+
+    /// The leader gets no hint of the loss.
+    private func republish(_ lab: Lab) async throws -> [Duration] {
+        try await lab.fill(finished: finished)
+        try await lab.start(workers: 1)
+        return try await timeRounds(rounds ?? 5) { key in
+            try await AMQPSession.withConnection(lab.amqp) { session in
+                try await lab.store.addLostNoop(key: key)
+                return try await lab.wait(forJob: key, every: .milliseconds(200), within: .seconds(600)) { job in
+                    if try await session.waitingNoops() < 500 {
+                        for _ in 1...500 {
+                            try await lab.store.enqueueBySQL(NoopParameters(ms: 1_000), key: UUID().uuidString)
+                        }
+                    }
+                    return job.claimedAt != nil
+                }
+            }
+        }
+    }
+}
+
+extension Lab {
+    /// Reads a no-op job from the ledger until the condition holds, and returns how long that took.
+    @discardableResult
+    func wait(
+        forJob key: String, every pause: Duration = .milliseconds(2), within limit: Duration = stall,
+        _ isDone: (JobRecord) async throws -> Bool
+    ) async throws -> Duration {
+        try await wait(for: "the job \(key)", every: pause, within: limit) {
+            guard let record = try await store.job(key, subsystem: "gaia").first else { return false }
+            return try await isDone(record)
+        }
+    }
+}
+
+extension AMQPSession {
+    /// The number of messages in the queue of no-op jobs.
+    func waitingNoops() async throws -> Int { try await queueStatus(Lab.noopQueue)?.messages ?? 0 }
+}

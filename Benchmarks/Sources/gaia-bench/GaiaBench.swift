@@ -1,0 +1,33 @@
+import AllFeatures
+import ArgumentParser
+import FleetCommands
+import FleetHost
+import FleetModel
+
+/// The benchmarks. Each is a ``Benchmark``: it starts servers and processes with a ``Lab``, and adds its figures to a ``Report``.
+@main
+struct GaiaBench: Program {
+    static let features = Features.standard
+    static let configuration = CommandConfiguration(
+        commandName: "gaia-bench", abstract: "Measure the speed of the fleet on this machine, with private servers.",
+        discussion: FleetCommands.exitStatuses, version: FleetModel.version,
+        subcommands: [
+            ThroughputBench.self,
+            CompareBench.self,
+            LatencyBench.self,
+            EnqueueBench.self,
+            IdleBench.self,
+            WorkflowBench.self,
+            LimitsBench.self,
+            LocksBench.self,
+            SubsystemsBench.self,
+            SessionsBench.self,
+            LiveBench.self,
+            GatewayBench.self,
+            PageBench.self,
+            MemoryBench.self,
+            UsabilityBench.self,
+            ManyTypesWorker.self,
+            SessionHost.self,
+        ])
+}
