@@ -159,24 +159,15 @@ let featureTargets: [Target] = [
     features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
 
     features.library(
-        "MemoryFeature", feature + ["GatewayFeature", "APISubsystem", "AddressPolicy", "CurlClient", metrics],
+        "MemoryFeature", feature + ["GatewayFeature", "APISubsystem", "AddressPolicy", metrics],
         texts: ["Queries", "Schema", "openapi.json"], isTestable: true),
     features.tests(
-        "MemoryTests",
-        [
-            "WebTestKit",
-            "MemoryFeature", "APISubsystem", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
-            "PostgresClient", "TestSupport", metricsTestKit,
-        ]),
+        "MemoryTests", ["MemoryFeature", "WebTestKit", metricsTestKit], exclude: ["Resources"]),
 
     features.library(
         "UsabilityFeature", feature + [metrics], texts: ["Pages/Assets", "Queries", "Schema"], isTestable: true),
     features.tests(
-        "UsabilityTests",
-        [
-            "FleetChaos", "WebTestKit", "UsabilityFeature", "FleetModel", "FleetStore", "FleetTestKit",
-            "PostgresClient", "TestSupport",
-        ]),
+        "UsabilityTests", ["UsabilityFeature", "FleetChaos", "WebTestKit"]),
 ]
 
 /// Links Swift's libraries into the program, so that it runs where no Swift is installed. Packed relocations make the file and the

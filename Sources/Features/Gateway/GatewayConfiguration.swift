@@ -11,6 +11,8 @@ package struct GatewayConfiguration: Sendable {
     /// The bearer token for `/gateway/…` of `gaia web`.
     let webToken: String
     package var jwtSecret: String?
+    /// The ``Feature/gatewayPaths`` of all features.
+    package var featurePaths: [String] = []
     package var traceRatio = 1.0
     package var startWait: Duration = .seconds(60)
     /// For `gaia up`: HAProxy prints nothing, and ends with this process even if that is killed.

@@ -80,6 +80,7 @@ struct ProxyFiles {
         case "has_log": settings.logsRequests && !configuration.isEmbedded ? "1" : "0"
         case "has_statistics": configuration.statsListen == nil ? "0" : "1"
         case "stats_listen": configuration.statsListen ?? ""
+        case "feature_paths": configuration.featurePaths.map { " || { var(req.segments) -m beg /api/\($0)/ }" }.joined()
         case "tokens": lines(tokens)
         case "routes": lines(routes.flatMap { $0.route.matching(as: $0.number) })
         case "switches":

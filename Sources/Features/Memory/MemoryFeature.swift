@@ -21,6 +21,7 @@ package struct MemoryFeature: Feature {
         }
     ]
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
+    package let gatewayPaths = ["memory"]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
         "gaia_memory_embeddings_total":

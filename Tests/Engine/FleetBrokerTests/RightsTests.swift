@@ -1,4 +1,5 @@
 import AMQPClient
+import AllFeatures
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -9,17 +10,17 @@ import TestSupport
 import Testing
 import WebTestKit
 
+import struct FleetHost.Features
+
 /// The users of `configs/rabbitmq`, with other names and in a separate virtual host.
 @Suite("RabbitMQ users with least privilege", .timeLimit(.minutes(30)))
 struct RightsTests {
     private typealias Role = BrokerDefinitions.Role
 
-    private static let subsystems = [
-        "api", "browser", "file", "gaia", "memory", "network", "process", "session", "usability",
-    ]
-
     private func use(_ body: (RestrictedUsers) async throws -> Void) async throws {
-        try await Isolated.use { place in try await RestrictedUsers.use(place, subsystems: Self.subsystems, body) }
+        try await Isolated.use { place in
+            try await RestrictedUsers.use(place, subsystems: Features.standard.subsystems, body)
+        }
     }
 
     @Test("A worker, a dispatcher and a producer can work, and an operator can read dead letters")
@@ -280,10 +281,16 @@ struct DefinitionsTests {
 
     @Test("They match the program's output", arguments: files)
     func upToDate(name: String) async throws {
-        let printed = try await Program.run(try Program.gaia, ["topology", name])
+        let shipped = try String(contentsOfFile: path(name), encoding: .utf8)
+        let documented = try DocumentedFeatures()
+        let added = Features.standard.all.map(\.name).filter { !documented.names.contains($0) }
+        let deleted = documented.deleted.filter { shipped.contains("\"gaia.jobs.\($0)\"") }
+        let printed = try await Program.run(
+            try Program.gaia, ["topology", name] + deleted.flatMap { ["--subsystem", $0] },
+            environment: added.isEmpty ? [:] : ["GAIA_FEATURES_OFF": added.joined(separator: ",")])
         #expect(printed.status == .exited(0))
         #expect(
-            try String(contentsOfFile: path(name), encoding: .utf8) == printed.output,
+            shipped == printed.output,
             "write it again: gaia topology \(name) > configs/rabbitmq/\(name).json")
     }
 

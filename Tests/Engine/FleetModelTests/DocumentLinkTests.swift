@@ -31,6 +31,7 @@ struct DocumentLinkTests {
     func links() throws {
         let pages = try FileManager.default.subpathsOfDirectory(atPath: "\(packageRoot)/docs")
             .filter { $0.hasSuffix(".md") && !$0.contains(".build/") }.map { "docs/\($0)" }
+        let features = try DocumentedFeatures()
         var symbols = 0
         for page in ["README.md"] + pages {
             let url = URL(fileURLWithPath: "\(packageRoot)/\(page)")
@@ -43,7 +44,7 @@ struct DocumentLinkTests {
                 for link in try matches(#"(?:`([^`]+)` in )?\[([^\]]*)\]\(([^)#:|\s]+)(?:#[^)]*)?\)"#, in: line) {
                     let file = url.deletingLastPathComponent().appendingPathComponent(link[2])
                     guard FileManager.default.fileExists(atPath: file.path) else {
-                        Issue.record("\(page): \(link[2]) does not exist")
+                        #expect(features.isDeleted(path: link[2]), "\(page): \(link[2]) does not exist")
                         continue
                     }
                     guard isCode(file) else { continue }

@@ -4,7 +4,7 @@ import FleetTestKit
 import PostgresClient
 import Testing
 
-/// Each SQL function that applications can call, left uncommitted, against each duty of the leader. There are two jobs in each state
+/// Each SQL function that applications can call, left uncommitted, against each duty of the engine. There are two jobs in each state
 /// that a duty works on. The application calls the function for the first, and the duty must go on with the second.
 @Suite("Open transactions of applications", .timeLimit(.minutes(30)))
 struct OpenTransactionTests {
@@ -28,7 +28,6 @@ struct OpenTransactionTests {
         insert into gaia.group_replay (fingerprint, actor, cutoff) select fingerprint, 'ada', now() + '1 hour' from gaia.discarded_job limit 1;
         select gaia.limit_set('old1', 1), gaia.limit_close('old1', '1 hour');
         update gaia.limit_closed set until = now() - interval '1 hour';
-        insert into usability.class (id) values ('7b');
         """
 
     @Test(
@@ -37,7 +36,7 @@ struct OpenTransactionTests {
             "gaia.cancel('test', key)", "gaia.replay('test', key)", "gaia.resolve('test', key, 'retry')",
             "gaia.enqueue('test.do.v1', '{}', key)",
             "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
-            "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))", "usability.answer_alert(1, 'helped', 'kim')",
+            "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))",
             "gaia.limit_close(key, '1 hour')", "gaia.limit_open(key)", "gaia.limit_remove(key)",
             "gaia.limit_set(key, 5)",
         ])
@@ -112,8 +111,6 @@ struct OpenTransactionTests {
             _ = try await store.rescueClaims(term: term)
             _ = try await store.cancelWaiting(term: term, atMost: 1)
             _ = try await store.published(store.dueResults(atMost: 1, term: term).map { ($0, nil) }, term: term)
-            _ = try await store.tickUsability(term: term)
-            _ = try await store.tickMemory(term: term)
             try await store.staged(store.normalise(store.due(atMost: 1), term: term), term: term)
         }
     }

@@ -40,6 +40,6 @@ struct GatewayTests {
     @Test("An HAProxy that runs beside the controller is configured, and not stopped")
     func beside() async throws { try await run("beside") }
 
-    @Test("The gateway of gaia up runs jobs of the allowed types, serves each client's memories, and ends with it")
+    @Test("The gateway of gaia up runs jobs of the allowed types, and ends with it")
     func jobs() async throws { try await run("jobs") }
 }

@@ -1,8 +1,13 @@
+import AllFeatures
+import FleetModel
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 import WebTestKit
+
+import struct FleetHost.Features
+import struct FleetHost.MCPContext
 
 /// The steps and checks of each test are in Resources/mcp-client.py. Its client is the official Python SDK.
 @Suite("gaia mcp", .timeLimit(.minutes(30)))
@@ -16,18 +21,17 @@ struct MCPTests {
     }
 
     private func run(_ scenario: String, leaseMilliseconds: Int = 600_000) async throws {
+        let context = MCPContext(client: "", project: "") { _, _, _ in .null }
+        let others = Features.standard.on.flatMap { $0.tools(context)?.tools ?? [] }
         try await PullFleet.use(settings: [
             "GAIA_PULL_LEASE_MS": "\(leaseMilliseconds)", "GAIA_PULL_AFFINITY_WAIT_MS": "0",
         ]) {
-            try await run(scenario, environment: $0.environment)
+            try await run(scenario, environment: $0.environment.merging(["OTHER_TOOLS": "\(others.count)"]) { $1 })
         }
     }
 
     @Test("All tools work, with and without a handshake, and the model hears of cancellations and drains")
     func tools() async throws { try await run("tools") }
-
-    @Test("Sessions with the same token share their memories, and others do not see them")
-    func memories() async throws { try await run("memories") }
 
     @Test("A session keeps its task after SIGKILL and a restart, and gives it back when it ends normally")
     func restarts() async throws { try await run("restarts") }

@@ -1,4 +1,5 @@
 import AMQPClient
+import AllFeatures
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -8,6 +9,8 @@ import Foundation
 import GatewayFeature
 import TestSupport
 import Testing
+
+import struct FleetHost.Features
 
 /// Runs the commands in the table of `docs/roles.md`.
 @Suite("Commands and roles", .timeLimit(.minutes(30)))
@@ -27,7 +30,9 @@ struct CommandRightsTests {
             line.split(separator: "|").map { $0.trimmingCharacters(in: .whitespaces) }
         }
         let names = try #require(lines.first).dropFirst()
-        return try lines.dropFirst(2).map { cells in
+        let deleted = try DocumentedFeatures().deleted
+        return try lines.dropFirst(2).filter { cells in !deleted.contains { cells[0].hasPrefix("`gaia \($0) ") } }.map {
+            cells in
             let command = try #require(cells.first).trimmingCharacters(in: ["`"])
             let roles = try zip(names, cells.dropFirst()).map { name, cell in
                 try #require(["yes", "–"].contains(cell), "\(command), \(name): \(cell)")
@@ -55,7 +60,9 @@ struct CommandRightsTests {
         let commands = try JSONDecoder().decode(Dump.self, from: Data(run.output.utf8)).command.leaves
         #expect(commands.count > 30)
         let page = try Self.page()
-        for command in commands {
+        let documented = try DocumentedFeatures().names
+        let added = Features.standard.all.filter { !documented.contains($0.name) }.flatMap(\.commands)
+        for command in commands where !added.contains(where: { "\(command) ".hasPrefix("gaia \($0._commandName) ") }) {
             // The page has one entry for a group of commands that need no role.
             let group = command.split(separator: " ").prefix(2).joined(separator: " ")
             let isNamed = ["`\(command)`", "`\(command) ", "`\(group)`"].contains { page.contains($0) }
@@ -107,9 +114,7 @@ private struct Bench {
             try await LedgerRoles.use { roles in
                 try await RestrictedUsers.use(
                     roles.place,
-                    subsystems: [
-                        "api", "browser", "file", "gaia", "memory", "network", "process", "session", "usability",
-                    ]
+                    subsystems: Features.standard.subsystems
                 ) { guarded in
                     try await guarded.importing(guarded.definitions.topology)
                     try await TestFleet.use(roles.place, workers: 0) { fleet in
@@ -131,7 +136,7 @@ private struct Bench {
         if command.hasPrefix("gaia job resolve") || command.hasPrefix("gaia job republish") {
             return status == .exited(65)
         }
-        if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory drop-model") {
+        if command.hasPrefix("gaia lock release") || command.contains(" drop-") {
             return status == .exited(66)
         }
         if command.hasPrefix("gaia session"), command.contains("NAME") { return status == .exited(66) }

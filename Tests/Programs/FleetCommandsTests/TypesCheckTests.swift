@@ -1,9 +1,12 @@
+import AllFeatures
 import FleetCommands
 import FleetModel
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
+
+import struct FleetHost.Features
 
 @Suite("gaia types check", .timeLimit(.minutes(30)))
 struct TypesCheckTests {
@@ -160,9 +163,13 @@ struct TypesCheckTests {
             [producer, service], status: 1, "breaks: hello.greet.v1: parameters.name: maxLength was 200, is 100",
             "add a new version", "consumers first: hello.greet.v1: output.to was required, and was removed")
         try await check([service, producer, "--json"], status: 0, #""verdict" : "workers first""#)
+        let unchecked = try await Features.standard.definitions().filter {
+            if case .any = $0.outputSchema { true } else { false }
+        }.map(\.type.name).sorted()
+        #expect(unchecked.contains("gaia.noop.v1"))
         try await check(
             [builtIn], status: 0, "no schema has changed",
-            "not checked: the output of gaia.noop.v1, session.task.v1, usability.review.v1\n")
+            "not checked: the output of \(unchecked.joined(separator: ", "))\n")
         try await check(
             [service], status: 1, "breaks: hello.greet.v1: the type was removed",
             "workers first: gaia.noop.v1: the type is new")

@@ -1,3 +1,4 @@
+import AllFeatures
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -8,6 +9,8 @@ import PostgresClient
 import TestSupport
 import Testing
 import WebTestKit
+
+import struct FleetHost.Features
 
 /// A private broker and database that are stopped, killed and started again under a fleet of real processes.
 @Suite("Outages of broker and database", .serialized, .timeLimit(.minutes(30)))
@@ -91,7 +94,9 @@ struct OutageTests {
         }
     }
 
-    @Test("Handlers that wait for a hanging database end when the lease is lost, so their workers do not have to exit")
+    @Test(
+        "Handlers that wait for a hanging database end when the lease is lost, so their workers do not have to exit",
+        .enabled(if: Features.standard.isOn("memory"), "it needs a built-in handler that uses the database"))
     func hangingDatabase() async throws {
         let calls: [String: @Sendable (JobContext) async throws -> Void] = [
             "confirm": { try await $0.confirmClaim() },

@@ -1,3 +1,4 @@
+import AllFeatures
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -5,13 +6,18 @@ import Foundation
 import TestSupport
 import Testing
 
+import struct FleetHost.Features
+
 /// Runs the subsystems' job types with the real programs: command line, broker, ledger and a worker process.
 @Suite("Subsystems in a fleet", .timeLimit(.minutes(30)))
 struct SubsystemTests {
+    private static func text(of page: String) throws -> String {
+        try String(contentsOfFile: "\(Program.root)/docs/jobs/\(page).md", encoding: .utf8)
+    }
+
     /// The shell blocks of a documentation page, each as a script.
     private static func scripts(of page: String) throws -> [String] {
-        let text = try String(contentsOfFile: "\(Program.root)/docs/jobs/\(page).md", encoding: .utf8)
-        return text.components(separatedBy: "```sh\n").dropFirst().compactMap {
+        try text(of: page).components(separatedBy: "```sh\n").dropFirst().compactMap {
             $0.components(separatedBy: "\n```").first
         }.filter { $0.contains("gaia enqueue") }
     }
@@ -33,13 +39,20 @@ struct SubsystemTests {
         let (_, listing) = try await Program.run(try Program.gaia, ["types", "--json"])
         let types = try JSONDecoder().decode([String: JSONValue].self, from: Data(listing.utf8)).keys.sorted()
         var pages: [String: [String]] = [:]
-        // No Swift worker runs tasks. `WorkerExampleTests` runs their example. Only the leader can give memories to an embedding job.
-        for type in types where ![NoopParameters.type.name, SessionTask.type.name, "memory.embed.v1"].contains(type) {
+        // No Swift worker runs the features' other job types. Their own tests run their examples.
+        let others = [NoopParameters.type.name] + Features.standard.all.flatMap(\.jobTypes).map(\.type.name)
+        let documented = try DocumentedFeatures().names
+        let added = Features.standard.all.filter { !documented.contains($0.name) }.flatMap(\.subsystems).map(\.name)
+        for type in types where !others.contains(type) {
             let page = String(type.prefix { $0 != "." })
+            if added.contains(page) { continue }
             if pages[page] == nil { pages[page] = try Self.scripts(of: page) }
             let scripts = try #require(pages[page])
+            // An example cannot work if only the leader can prepare the job.
+            let isLeaders = try Self.text(of: page).contains("| `\(type)` | the leading dispatcher enqueues it;")
             #expect(
-                scripts.contains { $0.contains("--type \(type) ") }, "docs/jobs/\(page).md has no example of \(type)")
+                isLeaders || scripts.contains { $0.contains("--type \(type) ") },
+                "docs/jobs/\(page).md has no example of \(type)")
         }
         try await run(pages)
     }

@@ -453,15 +453,20 @@ def beside():
             reload(f"/new{number}")
 
 
-def jobs():
+def start_fleet():
     global PORT
-    insert("route", prefix="/api/noop", job="gaia.noop.v1", wait_seconds=0)
-    insert("route", prefix="/api/run", jobs="{gaia,file.stat.v1}", wait_seconds=50)
     add_key("eve")
     os.environ["GAIA_WORKER_SUBSYSTEMS"] = "gaia"
     fleet = start(until="Try:", command=["up"], listen=None, stats_listen=None)
     PORT = int(re.search(r"GATEWAY='http://127.0.0.1:(\d+)", fleet.log())[1])
     eventually(lambda: "gaia-gateway" in call("/api/status").text)
+    return fleet
+
+
+def jobs():
+    insert("route", prefix="/api/noop", job="gaia.noop.v1", wait_seconds=0)
+    insert("route", prefix="/api/run", jobs="{gaia,file.stat.v1}", wait_seconds=50)
+    fleet = start_fleet()
 
     def post(path, key=KEY):
         return call(path, key, "{}", {"Content-Type": "application/json", "X-Gaia-Wait": "30"})
@@ -472,14 +477,14 @@ def jobs():
     place = eventually(lambda: post("/api/noop").headers["Location"])
     eventually(lambda: call(place).status == 200)
     same([call(place, "gk_eve").status, call("/api/status", None).status, post("/api/noop", None).status], [404, 401, 401])
-
-    memory = '{"user": "mina", "content": "Likes chess"}'
-    same(call("/api/memory", KEY, memory, {"Content-Type": "application/json"}).status, 201)
-    seen = [call("/api/memory/context?user=mina", key, headers={"X-Gaia-Principal": "key:ada"}) for key in (KEY, "gk_eve", None)]
-    same([(one.status, "chess" in one.text) for one in seen], [(200, True), (200, False), (401, False)])
     fleet.kill()
     eventually(lambda: is_free(PORT))
 
+
+if sys.argv[2].endswith(".py"):
+    # The scenario of another feature.
+    exec(Path(sys.argv[2]).read_text())
+    sys.argv[2] = "scenario"
 
 try:
     add_key("ada")

@@ -1,6 +1,7 @@
 """The scenarios of MCPTests.swift. Usage: mcp-client.py GAIA SCENARIO"""
 import asyncio, contextlib, json, os, signal, socket, sys, tempfile, uuid
 from asyncio.subprocess import PIPE, STDOUT
+from pathlib import Path
 
 from mcp import Client, StdioServerParameters
 from mcp.types import Implementation
@@ -92,28 +93,12 @@ class Link:
         return running
 
 
-async def memories():
-    other = (await gaia("token", "add", "other", "--subsystem", "session")).strip()
-    async with session() as a, session() as b, session("--project", "x") as c, session(GAIA_PULL_TOKEN=other) as d:
-        await a("remember", "Saved as memory 1", content="The tests need make check")
-        await b("remember", "Already saved as memory 1", content="The tests need make check")
-        await b("recall", "make check", query="How do I run a test?")
-        for stranger in c, d:
-            await stranger("recall", "No memory matches", query="tests")
-        await d("forget", "There is no memory 1", id=1)
-        await b("remember", "Saved as memory 2", content="The tests need make verify", replaces=1)
-        assert "make check" not in await a("recall", "make verify", query="tests")
-        await a("remember", "split it", error=True, content="x" * 9000)
-        await a("forget", "was deleted", id=2)
-        await b("recall", "No memory matches", query="tests")
-
-
 async def tools():
     options = "--kind", "robot", "--lesson", "parser", "--capability", "swift", "--hours", "docs=22:00-06:00", "--zone", "Asia/Tokyo"
     async with session() as a, session(*options, mode="legacy") as b:
         assert (a.client.protocol_version, b.client.protocol_version) == ("2026-07-28", "2025-11-25")
         for each in a, b:
-            assert len((await each.client.list_tools()).tools) == 10
+            assert len((await each.client.list_tools()).tools) == 7 + int(os.environ["OTHER_TOOLS"])
         first, second = await sessions(until=lambda found: len(found) == 2)
         assert (first["kind"], second["kind"], second["name"]) == ("editor", "robot", first["name"] + "-2")
         assert (second["lesson"], second["capabilities"], second["zone"]) == ("parser", ["swift"], "Asia/Tokyo")
@@ -261,6 +246,11 @@ async def bad_input():
         end()
         assert await process.wait() == 0
 
+
+if sys.argv[2].endswith(".py"):
+    # The scenario of another feature.
+    exec(Path(sys.argv[2]).read_text())
+    sys.argv[2] = "scenario"
 
 # The default names of sessions depend on the folder, so tests that run at the same time do not compete for them.
 with tempfile.TemporaryDirectory() as folder:

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetTestKit
 import Foundation
 import Synchronization
 import TestSupport
@@ -6,33 +7,33 @@ import TestSupport
 /// An OpenAI-compatible embedding service that a test can break. `gaia bench memory` uses a real model.
 ///
 /// The vector of a text is the sum of a random vector for each word. `cat` and `kitten` have the same one.
-package final class EmbeddingServer: Sendable {
-    package struct Request: Decodable, Sendable {
-        package let model: String
-        package let input: [String]
-        package let dimensions: Int?
+final class EmbeddingServer: Sendable {
+    struct Request: Decodable, Sendable {
+        let model: String
+        let input: [String]
+        let dimensions: Int?
     }
 
     /// Not a multiple of 16, so that both loops of the dot product run.
-    package static let dimensions = 70
+    static let dimensions = 70
 
-    package let requests = ObservedValue<[Request]>([])
+    let requests = ObservedValue<[Request]>([])
     private let fault = Mutex<@Sendable (Request) -> (status: Int, body: String)?>({ _ in nil })
 
     /// Runs the server while `body` runs, which also gets its URL.
-    package static func use<Value>(_ body: (EmbeddingServer, String) async throws -> Value) async throws -> Value {
+    static func use<Value>(_ body: (EmbeddingServer, String) async throws -> Value) async throws -> Value {
         let server = EmbeddingServer()
         return try await RawServer.with(reading: { server.answer($1) }) { try await body(server, $0.url) }
     }
 
     /// Replaces the responses for which `answer` returns one.
-    package func answer(with answer: @escaping @Sendable (Request) -> (status: Int, body: String)?) {
+    func answer(with answer: @escaping @Sendable (Request) -> (status: Int, body: String)?) {
         fault.withLock { $0 = answer }
     }
 
-    package func repair() { answer { _ in nil } }
+    func repair() { answer { _ in nil } }
 
-    package static func vector(_ text: String, model: String = "small", dimensions: Int = dimensions) -> [Double] {
+    static func vector(_ text: String, model: String = "small", dimensions: Int = dimensions) -> [Double] {
         var vector = [Double](repeating: 0, count: dimensions)
         let words = text.lowercased().split { !$0.isLetter && !$0.isNumber }.map { String($0) }
         // The dot gives a text without words a direction.

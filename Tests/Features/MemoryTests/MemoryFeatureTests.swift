@@ -1,0 +1,54 @@
+import FleetDispatcher
+import FleetStore
+import FleetTestKit
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+@testable import MemoryFeature
+
+@Suite("Memory as a feature", .timeLimit(.minutes(30)))
+struct MemoryFeatureTests {
+    @Test("Every error code is documented in docs/jobs")
+    func errorCodes() throws {
+        let codes = try ErrorCodes(of: "memory", in: ["Features/Memory"])
+        #expect(codes.all.count >= 3 && codes.undocumented == [], "\(codes)")
+    }
+
+    @Test("The duty does not wait for an open transaction of an application")
+    func openTransaction() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await fleet.store.leadBesideOpenTransaction { term in
+                _ = try await StatementDuty("memory", SQL.tick, store: fleet.store).round(term: term)
+            }
+        }
+    }
+
+    @Test("Requests generated from the OpenAPI document, valid and invalid, get the documented responses")
+    func generatedRequests() async throws { try await Schemathesis.check(tags: ["memories"], operations: 8) }
+
+    @Test("Sessions with the same token share their memories, and others do not see them")
+    func sessions() async throws {
+        try await PullFleet.use(settings: ["GAIA_PULL_LEASE_MS": "600000"]) {
+            try await run("mcp-scenario.py", in: "SessionsTests/Resources/mcp-client.py", $0.environment)
+        }
+    }
+
+    @Test("The gateway serves each client's own memories")
+    func gateway() async throws {
+        try await Isolated.use {
+            try await run("gateway-scenario.py", in: "GatewayTests/Resources/gateway-clients.py", $0.environment)
+        }
+    }
+
+    /// Runs a file of `Resources` with the Python client of another feature's tests.
+    private func run(_ scenario: String, in client: String, _ environment: [String: String]) async throws {
+        let tests = "\(Program.root)/Tests/Features"
+        let run = try await Program.run(
+            ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",
+            ["\(tests)/\(client)", try Program.gaia, "\(tests)/MemoryTests/Resources/\(scenario)"],
+            environment: environment, within: testTimeout * 4)
+        #expect(run.status.isSuccess, "\(run.output)")
+    }
+}
