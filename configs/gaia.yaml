@@ -108,7 +108,7 @@ http:
   # token: a-long-random-text
   # A file that contains the token.
   # token_file: /run/secrets/gaia-http-token
-  # The maximum number of open connections. Clients of live events can use three quarters of them.
+  # The maximum number of open connections. WebSockets and event streams can use three quarters of them.
   connections: 4000
   # The maximum number of requests that wait for a result, and of claims that wait for a job.
   waits: 1000
