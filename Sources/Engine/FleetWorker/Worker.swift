@@ -176,7 +176,8 @@ public final class Worker: Service {
             group.addTask { try await self.pool.run() }
             do {
                 try await store.awaitReady(
-                    configuration.database, limit: configuration.startWait, logger: logger)
+                    configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
+                    logger: logger)
                 try await FleetBroker.awaitReady(
                     configuration.amqp, FleetBroker.topology(subsystems: subsystems), limit: configuration.startWait,
                     logger: logger)

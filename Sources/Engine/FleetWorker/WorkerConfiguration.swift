@@ -9,6 +9,8 @@ import PostgresClient
 package struct WorkerConfiguration: Sendable {
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
+    /// The worker waits at its start until the database has them.
+    package var schemas: [Schema] = [.engine]
     /// Shown in tables, logs and events.
     package var name: String
     package var host: String

@@ -33,7 +33,8 @@ struct WorkerCommand: AsyncParsableCommand {
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             MetricsSystem.bootstrap(registry)
             try await loaded.withHandlers(registry) { definitions, subsystems in
-                let configuration = try WorkerConfiguration(loaded, name: name)
+                var configuration = try WorkerConfiguration(loaded, name: name)
+                configuration.schemas = loaded.features.schemas
                 let exporter = try loaded.tracing("worker", configuration.name, registry)
                 let start = ProcessStart()
                 let worker = Worker(

@@ -12,7 +12,7 @@ import ServiceLifecycle
 struct WebCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "web",
-        abstract: "Serve the dashboard, and the HTTP API for jobs, pull workers, sessions and memories.",
+        abstract: "Serve the HTTP APIs and the pages of the features.",
         discussion: """
             It listens on http.listen (default \(HTTPSettings.listenDefault)) and needs http.token. It keeps no state: start \
             several behind a load balancer, and stop or kill any of them.

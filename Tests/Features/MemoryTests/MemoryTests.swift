@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-/// With real processes. `MemorySubsystemTests` has the rules for searching and embedding.
+/// With real processes. The other suites have the rules for searching and embedding.
 @Suite("Memories over HTTP and AMQP", .timeLimit(.minutes(30)))
 struct MemoryTests {
     private struct Client {
