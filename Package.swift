@@ -139,13 +139,13 @@ let featureTargets: [Target] = [
         ], texts: ["openapi.json", "gaia-live.js"]),
     features.tests("LiveTests", ["LiveFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Schema", "openapi.json"]),
-    features.tests("PullWorkersTests", ["PullWorkersFeature", "WebTestKit"]),
+    features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema", "openapi.json"]),
+    features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "WebTestKit"]),
 
     features.library(
         "SessionsFeature",
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "NetworkClient"],
-        texts: ["Schema"]),
+        texts: ["Queries", "Schema", "openapi.json"]),
     features.tests("SessionsTests", ["SessionsFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library(
@@ -450,7 +450,7 @@ let package = Package(
             [
                 "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
                 "CurlClient", "FleetStack",
-                "FleetWeb", "PullWorkersFeature", log,
+                "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),

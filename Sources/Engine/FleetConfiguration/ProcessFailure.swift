@@ -48,7 +48,7 @@ package struct ProcessFailure: Error, CustomStringConvertible {
             (status, description, hasLines) = (error.exitStatus, error.text, error.hasLines)
         case is ConfigurationError: (status, description) = (.configuration, "\(error)")
         case is NotReady, is BrokerNotReady: (status, description) = (.unavailable, "\(error)")
-        case is PullRefusal: (status, description) = (.refused, "\(error)")
+        case is RegistrationRefused: (status, description) = (.refused, "\(error)")
         case is UnknownZone: (status, description) = (.usage, "\(error)")
         case let error as AMQPError:
             (status, description) = (

@@ -137,7 +137,8 @@ extension FleetStore {
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.
-    func classifyByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+    package func classifyByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer]
+    {
         if requests.isEmpty { return [] }
         let rows = try await lockingJobs(
             SQL.classify,
@@ -198,7 +199,7 @@ extension FleetStore {
     }
 
     /// One array per column, as `SQL.claim` and `SQL.hold` expect them.
-    static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
+    package static func columns(_ requests: [ClaimRequest]) -> [PostgresValue] {
         [
             .textArray(requests.map { $0.job.type.subsystem }), .textArray(requests.map { $0.job.key }),
             .textArray(requests.map { $0.job.type.name }), .textArray(requests.map { $0.payload }),
@@ -225,4 +226,6 @@ package struct UnknownState: Error, Sendable, CustomStringConvertible {
     package var description: String {
         "the database contains the unknown state '\(name)'; this program is older than the schema: upgrade it"
     }
+
+    package init(name: String) { self.name = name }
 }

@@ -151,7 +151,10 @@ extension FleetStore {
             ])
     }
 
-    static func completeArguments(
+    /// For a transaction that does more than complete jobs. It takes ``completeArguments(_:_:_:_:)``.
+    package static let completeStatement = SQL.complete
+
+    package static func completeArguments(
         _ completions: [Completion], _ subsystems: PostgresValue, _ keys: PostgresValue, _ worker: String
     ) -> [PostgresValue] {
         var outputs: [String?] = []

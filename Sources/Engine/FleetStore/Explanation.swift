@@ -9,8 +9,6 @@ package struct JobDiagnostics: Sendable {
         package let isOwner: Bool
         /// Whether its process is connected to the database.
         package let isConnected: Bool
-        /// What it has asked a person, while it waits for the answer.
-        package let question: String?
     }
     package struct Lock: Sendable {
         package let name: String
@@ -48,34 +46,7 @@ package struct JobDiagnostics: Sendable {
     package let waiters: Int
 }
 
-/// What an offered job waits for.
-package enum OfferWait: Sendable {
-    /// No live worker can take it.
-    case stuck(reason: String)
-    /// A running task uses some of its paths.
-    case paths(task: String, session: String)
-    /// For now, only the sessions that prefer its lesson can take it.
-    case reserved(lesson: String)
-    /// It needs a worker without other jobs, and there is none.
-    case idleWorker
-    /// This many workers with a free slot can claim it.
-    case claim(freeWorkers: Int)
-}
-
 extension FleetStore {
-    /// Nil if the job is not offered to pull workers.
-    package func offerWait(of identity: JobIdentity, affinityWait: Duration) async throws -> OfferWait? {
-        let rows = try await pool.execute(
-            SQL.explainOffer, [.text(identity.subsystem), .text(identity.key), .int64(affinityWait.milliseconds)])
-        guard let row = rows.first else { return nil }
-        func text(_ column: String) throws -> String? { try row.get(column) }
-        if let reason = try text("stuck") { return .stuck(reason: reason) }
-        if let task = try text("path_task") { return .paths(task: task, session: try row.get("path_session")) }
-        let free: Int = try row.get("free")
-        if free == 0, try row.get("alone", as: Bool.self) { return .idleWorker }
-        return try text("reserved_for").map { .reserved(lesson: $0) } ?? .claim(freeWorkers: free)
-    }
-
     /// Nil if there is no such job.
     package func diagnostics(of identity: JobIdentity) async throws -> JobDiagnostics? {
         let rows = try await pool.execute(
@@ -90,8 +61,7 @@ extension FleetStore {
         var owner: JobDiagnostics.Owner?
         if let name = try text("worker") {
             owner = JobDiagnostics.Owner(
-                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"),
-                question: try text("question"))
+                name: name, isOwner: try row.get("is_owned"), isConnected: try row.get("is_connected"))
         }
         var pause: PauseRecord?
         if let scope = try text("pause"), let since = try time("paused_at") {

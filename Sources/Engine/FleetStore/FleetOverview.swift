@@ -12,26 +12,6 @@ package struct FleetOverview: Sendable, Equatable {
         }
     }
 
-    /// A subsystem that pull workers serve.
-    package struct Pulled: Sendable, Equatable, Encodable {
-        /// Jobs that wait in `gaia.offer`, jobs that run, and live pull workers.
-        package let offered, running, workers: Int
-        /// The age of the oldest offer; 0 if there is none.
-        package let oldestSeconds: Double
-
-        package init(offered: Int, running: Int, workers: Int, oldestSeconds: Double) {
-            (self.offered, self.running, self.workers, self.oldestSeconds) = (offered, running, workers, oldestSeconds)
-        }
-
-        enum CodingKeys: String, CodingKey {
-            case offered, running, workers
-            case oldestSeconds = "oldest_s"
-        }
-    }
-
-    /// Younger offers do not count as stuck, because their workers may be starting.
-    package static let stuckAfter: Duration = .seconds(10)
-
     /// Counts stop here: this value means this many or more.
     package static let countMax = 10_000
 
@@ -48,12 +28,8 @@ package struct FleetOverview: Sendable, Equatable {
     /// Jobs whose upstream job has failed, and one of them as `SUBSYSTEM/KEY`.
     package var blockedJobs = 0
     package var blockedJob: String?
-    /// Live workers, including pull workers.
+    /// Live workers, including remote workers.
     package var workers = 0
-    /// By subsystem.
-    package var pulled: [String: Pulled] = [:]
-    /// Offers that have waited for ``stuckAfter``, and that no live worker can take.
-    package var stuck: [StuckOffers] = []
     /// Schedules that raise an alarm.
     package var schedules: [CronProblem] = []
     /// Sessions in this database, and the limit of the whole server.
@@ -91,16 +67,6 @@ extension FleetStore {
         (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
         overview.timelineChange = try TimelineChange(row)
         overview.lostMessages = try await queueRecords().map(\.lostJobs).reduce(0, +)
-        for row in try await pool.execute(SQL.pullOverview, [.int64(Int64(FleetOverview.countMax))]) {
-            overview.pulled[try row.get("name", as: String.self)] = try FleetOverview.Pulled(
-                offered: row.get("offered"), running: row.get("running"), workers: row.get("workers"),
-                oldestSeconds: row.get("oldest_seconds"))
-        }
-        if overview.pulled.values.contains(where: { $0.offered > 0 }) {
-            overview.stuck = try await stuckOffers(countMax: FleetOverview.countMax).filter {
-                $0.oldest >= FleetOverview.stuckAfter
-            }
-        }
         overview.schedules = try await scheduleProblems()
         return overview
     }

@@ -26,12 +26,12 @@ package struct FleetStore: Sendable {
     package init(pool: PostgresPool) { self.pool = pool }
 
     /// Runs statements that lock a batch of jobs, in one transaction.
-    func lockingJobs(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
+    package func lockingJobs(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
         guard isImpatient else { return try await pool.pipeline(statements) }
         return Array(try await pool.pipeline([(SQL.impatient, [])] + statements).dropFirst())
     }
 
-    func lockingJobs(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
+    package func lockingJobs(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {
         try await lockingJobs([(statement, values)])[0]
     }
 

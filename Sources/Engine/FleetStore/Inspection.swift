@@ -60,20 +60,18 @@ package struct WorkerRecord: Sendable {
     /// By subsystem, sorted by name.
     package let load: [WorkerLoad.Subsystem]
     package let mode: WorkerMode
-    /// For a live pull worker: `ready`, `busy`, `waiting` (for a person) or `draining`.
-    package let pullStatus: String?
 
     package init(
         id: Int64, name: String, host: String, processID: Int32, version: String, state: String, subsystems: [String],
         slots: Int, busy: Int, epoch: Int32, leaseMilliseconds: Int64, leaseWholeMilliseconds: Int64, started: Double,
         reported: Double, now: Double, lostSeconds: Double? = nil, load: [WorkerLoad.Subsystem],
-        mode: WorkerMode = .push, pullStatus: String? = nil
+        mode: WorkerMode = .push
     ) {
         (self.id, self.name, self.host, self.processID, self.version) = (id, name, host, processID, version)
         (self.state, self.subsystems, self.slots, self.busy, self.epoch) = (state, subsystems, slots, busy, epoch)
         (self.leaseMilliseconds, self.leaseWholeMilliseconds) = (leaseMilliseconds, leaseWholeMilliseconds)
         (self.started, self.reported, self.now) = (started, reported, now)
-        (self.lostSeconds, self.load, self.mode, self.pullStatus) = (lostSeconds, load, mode, pullStatus)
+        (self.lostSeconds, self.load, self.mode) = (lostSeconds, load, mode)
     }
 }
 
@@ -149,7 +147,7 @@ extension FleetStore {
                 started: try row.get("started"), reported: try row.get("reported"), now: try row.get("now"),
                 lostSeconds: try row.get("lost_seconds"),
                 load: try WorkerLoad.subsystems(row.get("load")),
-                mode: WorkerMode(rawValue: try row.get("mode")) ?? .push, pullStatus: try row.get("pull_status"))
+                mode: WorkerMode(rawValue: try row.get("mode")) ?? .push)
         }
     }
 

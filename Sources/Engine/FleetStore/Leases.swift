@@ -34,13 +34,18 @@ package struct WorkerRegistration: Sendable {
     fileprivate var releaseValue: PostgresValue { release.map { .text($0) } ?? .null }
 }
 
+/// A trigger on `gaia.worker` has refused a worker, because remote workers serve one of its subsystems.
+package struct RegistrationRefused: Error, CustomStringConvertible {
+    package let description: String
+}
+
 /// How a worker gets its jobs.
 package enum WorkerMode: String, Sendable, Codable {
     /// The broker delivers them.
     case push
-    /// It claims them over HTTP.
-    case pull = "remote"
-    /// It runs none. It is the part of `gaia web` that moves jobs from the broker to `gaia.offer`, and publishes their results.
+    /// It has only a lease, and no connection to the broker or the database. Another process claims and completes its jobs for it.
+    case remote
+    /// It runs none. It moves jobs from the broker to `gaia.backlog`, where they wait for remote workers.
     case intake
 }
 
@@ -149,7 +154,7 @@ extension FleetStore {
     /// The default length of a lease.
     package static let leaseDefault: Duration = .seconds(30)
 
-    /// - Throws: ``PullRefusal`` if pull workers serve one of its subsystems.
+    /// - Throws: ``RegistrationRefused``
     package func register(_ registration: WorkerRegistration, lease: Duration) async throws -> WorkerEpoch {
         let values: [PostgresValue] = [
             .text(registration.name), .text(registration.host), .int32(registration.processID),
@@ -157,8 +162,12 @@ extension FleetStore {
             .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
             .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
         ]
-        let row = try await refusable([(SQL.registerWorker, values)])[0].only()
-        return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
+        do {
+            let row = try await pool.pipeline([(SQL.registerWorker, values)])[0].only()
+            return WorkerEpoch(worker: try row.get(0), epoch: try row.get(1))
+        } catch let error as PostgresError where error.sqlState == "GA007" {
+            throw RegistrationRefused(description: error.message)
+        }
     }
 
     /// - Returns: false if the epoch has ended. Then the worker no longer owns the jobs that it claimed in it.
@@ -191,7 +200,13 @@ extension FleetStore {
 
     /// Ends the lease after a drain.
     package func release(_ owner: WorkerEpoch) async throws {
-        _ = try await pool.execute(SQL.releaseWorker, [.int64(owner.worker), .int32(owner.epoch)])
+        let (statement, values) = Self.releasing(owner)
+        _ = try await pool.execute(statement, values)
+    }
+
+    /// The statement of ``release(_:)``, for a transaction that does more.
+    package static func releasing(_ owner: WorkerEpoch) -> (PostgresStatement, [PostgresValue]) {
+        (SQL.releaseWorker, owner.values)
     }
 
     /// Takes the worker's liveness lock. The session must be used for nothing else.
@@ -310,7 +325,7 @@ package struct LeaderLiveness: Sendable, Equatable {
 
 extension PostgresRows {
     /// The row of a statement that always returns exactly one.
-    func only() throws -> PostgresRow {
+    package func only() throws -> PostgresRow {
         guard let row = first, count == 1 else { throw UnexpectedRowCount(count: count) }
         return row
     }

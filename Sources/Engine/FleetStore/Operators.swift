@@ -33,7 +33,7 @@ package struct OperatorAction: Sendable {
 }
 
 extension FleetStore {
-    /// Finds a token by its id or its hash. Tokens of pull workers are not found.
+    /// Finds a token by its id or its hash. Tokens of programs are not found.
     package func dashboardUser(id: Int64? = nil, hash: String? = nil) async throws -> DashboardUser? {
         let values: [PostgresValue] = [id.map { .int64($0) } ?? .null, hash.map { .text($0) } ?? .null]
         guard let row = try await pool.execute(SQL.tokenPerson, values).first else { return nil }

@@ -33,7 +33,7 @@ extension FleetStore {
         try await ask(requests) { try await self.classifyByPayloadText($0, by: owner) }
     }
 
-    func ask(
+    package func ask(
         _ requests: [ClaimRequest], _ question: ([ClaimRequest]) async throws -> [ClaimAnswer]
     ) async throws -> [ClaimAnswer] {
         var answers = try await question(requests)

@@ -1,7 +1,7 @@
 import FleetModel
 import PostgresClient
 
-/// A job that has ended without a worker that could publish its result: the ledger ended it, or a pull worker did.
+/// A job that has ended without a worker that could publish its result: the ledger ended it, or a remote worker did.
 package struct DueResult: Sendable {
     package let identity: JobIdentity
     package var dueAt: PostgresTimestamp

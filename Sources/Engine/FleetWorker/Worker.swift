@@ -97,7 +97,7 @@ public final class Worker: Service {
         tracing = WorkerTracing(tracer ?? InstrumentationSystem.tracer)
         var byName: [String: JobDefinition] = [:]
         for definition in definitions {
-            let takesAll = configuration.mode == .intake && definition.type != SessionTask.type
+            let takesAll = configuration.intake?.openSubsystems.contains(definition.type.subsystem) == true
             let previous = byName.updateValue(
                 definition, forKey: takesAll ? definition.type.subsystem : definition.type.name)
             precondition(previous == nil, "two handlers for \(definition.type)")

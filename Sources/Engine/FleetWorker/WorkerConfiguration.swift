@@ -31,8 +31,9 @@ package struct WorkerConfiguration: Sendable {
     /// What subsystems have in use, such as browsers, by subsystem. Read and shown in the same way.
     package var holdings: @Sendable () -> [String: String] = { [:] }
 
-    /// With `intake`, the worker offers its jobs to pull workers and does not run them.
-    package var mode = WorkerMode.push
+    /// Nil for a worker that runs its jobs.
+    package var intake: BacklogIntake?
+    var mode: WorkerMode { intake == nil ? .push : .intake }
 
     /// Where this process kills itself, for tests.
     package var fault: FaultPoint?

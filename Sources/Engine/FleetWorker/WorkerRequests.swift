@@ -34,15 +34,16 @@ extension Worker {
 
     private func ask(_ request: WorkerCore.Request) async throws -> WorkerCore.Response {
         switch request {
-        case .claim(let batch, let owner) where configuration.mode == .intake:
-            let answers = try await batchStore.offer(batch.map(\.claim), by: owner)
-            for (arrival, answer) in zip(batch, answers) {
-                // Here every new job counts as parked, so that answer is no repeat.
-                if case .parked = answer { continue }
-                note([answer], [arrival])
-            }
-            return .claims(batch, answers, owner, isRepeat: false)
         case .claim(let batch, let owner):
+            if let intake = configuration.intake {
+                let answers = try await intake.store(batchStore, batch.map(\.claim), owner)
+                for (arrival, answer) in zip(batch, answers) {
+                    // Here every new job counts as parked, so that answer is no repeat.
+                    if case .parked = answer { continue }
+                    note([answer], [arrival])
+                }
+                return .claims(batch, answers, owner, isRepeat: false)
+            }
             jobMetrics.claimed(batch.count)
             configuration.fault?.reach(.claiming, batch.map(\.job.key))
             let answers = try await batchStore.claim(batch.map(\.claim), by: owner)

@@ -48,7 +48,7 @@ extension Worker {
         }
     }
 
-    /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from pull workers.
+    /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from remote workers.
     func currentPauses() async throws -> Pauses {
         configuration.mode == .intake ? Pauses() : try await store.pauses(of: Array(subsystems))
     }

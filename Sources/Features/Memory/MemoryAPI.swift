@@ -125,7 +125,7 @@ extension HTTPCall {
     /// An access token is its own principal. With `http.token` you can name any.
     fileprivate func memoryPrincipal() throws -> String {
         guard let accessToken else { return headers.contains(.principal) ? try principal() : "fleet" }
-        guard accessToken.subsystems.contains(SessionTask.type.subsystem) else {
+        guard accessToken.subsystems.contains("session") else {
             throw Problem(
                 .forbidden, "this token is not for sessions; use one from: gaia token add NAME --subsystem session")
         }

@@ -14,6 +14,7 @@ import Synchronization
 final class OfferIntake: Sendable {
     private let configuration: HTTPConfiguration
     private let workers: WorkerSettings
+    private let types: [PullType]
     private let store: FleetStore
     private let metrics: (any MetricsFactory)?
     private let logger: Logger
@@ -25,9 +26,10 @@ final class OfferIntake: Sendable {
     private static let interval: Duration = .milliseconds(500)
 
     init(
-        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, store: FleetStore,
+        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, types: [PullType], store: FleetStore,
         metrics: (any MetricsFactory)?, logger: Logger
     ) {
+        self.types = types
         (self.configuration, self.store, self.metrics, self.logger) = (configuration, store, metrics, logger)
         self.workers = workers
     }
@@ -65,14 +67,21 @@ final class OfferIntake: Sendable {
         var settings = WorkerConfiguration(
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
-        (settings.shared, settings.slow, settings.mode) = (configuration.shared, workers.slow, .intake)
+        (settings.shared, settings.slow) = (configuration.shared, workers.slow)
+        settings.intake = BacklogIntake(openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem))) {
+            [types] in
+            try await $0.offer($1, by: $2, types: types)
+        }
+        let definitions = try subsystems.map { name in
+            try types.first { $0.subsystem == name }?.definition ?? .anyPayload(of: name)
+        }
         (settings.drain, settings.lendsSlots) = (.zero, false)
         // The loop in `run` waits for the servers, and can be stopped meanwhile.
         settings.startWait = .zero
         settings.database.poolSize = 2
         let ready = AsyncSignal()
         let worker = Worker(
-            settings, definitions: try subsystems.map { try JobDefinition.pulled(subsystem: $0) }, logger: logger,
+            settings, definitions: definitions, logger: logger,
             metrics: metrics
         ) { ready.notify() }
         var quiet = logger

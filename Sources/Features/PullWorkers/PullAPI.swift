@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetObservability
 import FleetStore
@@ -26,7 +27,9 @@ final class PullAPI: WebPart {
         worker = try context.settings.settings(WorkerSettings.self)
         claims = WaitingClaims(
             store: store, affinityWait: settings.affinityWait, limit: configuration.waitsMax, logger: context.logger)
-        intake = OfferIntake(configuration, worker, store: store, metrics: context.metrics, logger: context.logger)
+        intake = OfferIntake(
+            configuration, worker, types: context.settings.features.pullTypes, store: store, metrics: context.metrics,
+            logger: context.logger)
     }
 
     // MARK: Start, shutdown, health and metrics
@@ -76,12 +79,10 @@ final class PullAPI: WebPart {
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
         let registration = Route(.post, answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
-        let list = Route(.get, answer: Self.answering { try await self.sessions($1) })
         return [
             RouteGroup(
                 "/v1/workers", credential: .accessToken, isCrossOrigin: true,
-                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs),
-            RouteGroup("/v1/sessions", credential: .accessToken, isCrossOrigin: true, [list]),
+                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs)
         ]
     }
 
@@ -149,14 +150,6 @@ final class PullAPI: WebPart {
         return .json(.ok, json.bytes)
     }
 
-    private func sessions(_ token: AccessToken) async throws -> Response {
-        guard token.subsystems.contains(SessionTask.type.subsystem) else {
-            throw PullRefusal(.forbidden, "only an access token for the subsystem session can list the sessions")
-        }
-        let sessions = try await retryingOnce { try await store.sessions(onlyTasks: true) }
-        return .json(.ok, Array(try JSONEncoder().encode(["sessions": sessions])))
-    }
-
     // MARK: Claims
 
     private func claim(_ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws -> Response {
@@ -191,7 +184,9 @@ final class PullAPI: WebPart {
             (claim: $0, fraction: try $1.fraction(), note: try $1.note("note"))
         }
         let answers = try await retryingOnce { try await store.extend(reports, by: caller) }
-        for case (let attempt, let progress)? in answers { intake.worker?.announce(attempt, progress: progress) }
+        for case (let attempt, let progress)? in answers {
+            intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
+        }
         let receipts = zip(reports, answers).map {
             Receipt(claim: $0.claim, state: $1 == nil ? nil : .running, cancelReason: $1?.attempt.cancelReason)
         }
@@ -209,7 +204,10 @@ final class PullAPI: WebPart {
             try await store.settle(
                 outcomes, verb: verb.rawValue, by: caller, retryAgeMax: worker.retryAgeMax)
         }
-        for case .written(let attempt, let settlement) in answers { intake.worker?.announce(attempt, settlement) }
+        for case .written(let attempt, let settlement) in answers {
+            intake.worker?.announce(
+                settlement, of: attempt.job, attempt.ownership, on: attempt.worker, took: attempt.duration)
+        }
         return try await response(zip(outcomes, answers).map { Receipt(claim: $0.claim, state: $1.state) }, caller)
     }
 
@@ -258,7 +256,7 @@ final class PullAPI: WebPart {
 }
 
 extension Problem {
-    fileprivate init(_ refusal: PullRefusal) {
+    package init(_ refusal: PullRefusal) {
         let status: HTTPResponse.Status =
             switch refusal.code {
             case .unknownWorker: .notFound

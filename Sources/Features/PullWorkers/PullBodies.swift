@@ -37,6 +37,15 @@ package enum PullLimit {
     package static let note = JobFailure.messageCharactersMax
     /// Up to a week.
     package static let milliseconds = 0...604_800_000
+    /// The longest name, in Unicode code points.
+    package static let name = 100
+
+    /// Checks the name of a worker, lesson or capability. Returns what is wrong with it, or nil.
+    package static func flaw(inName name: String, lengthMax: Int = PullLimit.name) -> String? {
+        let isValid =
+            (1...lengthMax).contains(name.unicodeScalars.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
+        return isValid ? nil : "must have 1 to \(lengthMax) characters, and no control characters"
+    }
 }
 
 /// Reads the bodies of the pull protocol.
@@ -45,7 +54,7 @@ extension DocumentFields {
 
     private static func name(_ json: RawJSON, _ member: String) throws -> String {
         guard let name = json.string else { throw InvalidJobDocument("'\(member)': expected a string") }
-        if let flaw = SessionTask.flaw(inName: name) { throw InvalidJobDocument("'\(member)' \(flaw)") }
+        if let flaw = PullLimit.flaw(inName: name) { throw InvalidJobDocument("'\(member)' \(flaw)") }
         return name
     }
 

@@ -13,21 +13,30 @@ extension Fault {
 /// The offers and the pull workers in the status of the fleet.
 struct PullStatus: StatusPart {
     let affinityWait: Duration
+    let webSubsystems: [String]
 
-    var webSubsystems: [String] { [SessionTask.type.subsystem] }
+    /// Younger offers do not count as stuck, because their workers may be starting.
+    private static let stuckAfter: Duration = .seconds(10)
 
     func takers(_ store: FleetStore) async throws -> [String: String] {
         Dictionary(uniqueKeysWithValues: try await store.pullSubsystems().map { ($0.name, "pull workers") })
     }
 
     func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed: Bool) async throws -> StatusReport {
-        let (pulled, stuck) = (ledger.overview.pulled, ledger.overview.stuck)
+        let pulled = try await store.pullOverview()
+        var stuck: [StuckOffers] = []
+        if pulled.values.contains(where: { $0.offered > 0 }) {
+            stuck = try await store.stuckOffers(countMax: FleetOverview.countMax).filter {
+                $0.oldest >= Self.stuckAfter
+            }
+        }
+        let states = try await store.pullWorkerStates()
         var report = StatusReport()
         report.backlogs = pulled.mapValues {
             Backlog(waiting: $0.offered, running: $0.running, workers: $0.workers, oldestSeconds: $0.oldestSeconds)
         }
-        for worker in ledger.workers { report.workerStates[worker.id] = worker.pullStatus }
-        report.alarms = alarms(stuck, ledger) + questions(ledger.present.filter { $0.pullStatus == "waiting" })
+        report.workerStates = states
+        report.alarms = alarms(stuck, ledger) + questions(ledger.present.filter { states[$0.id] == "waiting" })
         report.text = text(report.backlogs, ledger)
         report.json = ["pull": pulled]
         let live = ledger.workers.count { $0.isRemote && $0.state == "live" && $0.leaseMilliseconds > 0 }
@@ -79,7 +88,7 @@ struct PullStatus: StatusPart {
 
     func explain(_ identity: JobIdentity, _ job: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {
         if job.state == .running {
-            guard let owner = job.owner, let question = owner.question else { return nil }
+            guard let owner = job.owner, let question = try await store.question(about: identity) else { return nil }
             return (
                 "waiting-for-person",
                 "It is running on \(owner.name), which waits for a person: '\(question)'. "

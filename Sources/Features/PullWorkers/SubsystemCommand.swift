@@ -48,11 +48,13 @@ struct SubsystemCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                if Features.ofProgram.subsystems.contains(name), pull != (name == SessionTask.type.subsystem) {
+                let loaded = try settings.load()
+                if loaded.features.subsystems.contains(name),
+                    pull != loaded.features.pullTypes.map(\.subsystem).contains(name)
+                {
                     throw ProcessFailure(
                         .refused, "\(name) is built into gaia, and only \(pull ? "Swift" : "pull") workers serve it")
                 }
-                let loaded = try settings.load()
                 try await loaded.withCurrentStore("gaia subsystem") { store in
                     guard pull else { return try await store.serveByPush(name) }
                     try await store.serveByPull(

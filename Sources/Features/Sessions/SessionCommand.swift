@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
+import PullWorkersFeature
 
 /// `gaia session list|show|drain|answer`
 struct SessionCommand: AsyncParsableCommand {

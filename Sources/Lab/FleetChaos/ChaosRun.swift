@@ -9,6 +9,7 @@ import FleetWeb
 import FoundationEssentials
 import Logging
 import PostgresClient
+import PullWorkersFeature
 import Synchronization
 
 /// One run: starts servers, the fleet, producers and the target, injects the faults, and checks the results.

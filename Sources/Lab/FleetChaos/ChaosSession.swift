@@ -2,6 +2,7 @@ import CurlClient
 import FleetModel
 import FleetStore
 import PullWorkersFeature
+import SessionsFeature
 
 /// The pull worker of a run. It takes session tasks and ordinary pull jobs, and reports their effects to the target.
 package struct ChaosSession: Sendable {

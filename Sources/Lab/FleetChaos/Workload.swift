@@ -1,4 +1,5 @@
 import FleetModel
+import SessionsFeature
 
 /// The jobs of a run, drawn from its seed: their kinds, and how each is enqueued.
 struct Workload: Sendable {

@@ -39,7 +39,7 @@ extension WorkerRecord {
     /// It consumes from the broker, and runs the jobs itself.
     package var isDirect: Bool { mode == .push }
     /// It gets its jobs from `gaia web`. Such workers come and go, and there can be hundreds.
-    package var isRemote: Bool { mode == .pull }
+    package var isRemote: Bool { mode == .remote }
     /// It is the part of `gaia web` that takes jobs from the broker for remote workers.
     package var isRelay: Bool { mode == .intake }
 }

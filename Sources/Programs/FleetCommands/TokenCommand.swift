@@ -22,7 +22,7 @@ struct TokenCommand: AsyncParsableCommand {
     static var configuration: CommandConfiguration {
         CommandConfiguration(
             commandName: "token",
-            abstract: "Manage the access tokens of pull workers, sessions, services and the dashboard.",
+            abstract: "Manage the access tokens of workers, services and people.",
             subcommands: [Add.self, List.self, Remove.self] + Features.ofProgram.all.flatMap(\.tokenCommands))
     }
 
@@ -37,7 +37,7 @@ struct TokenCommand: AsyncParsableCommand {
         @Option(
             name: .customLong("subsystem"),
             help: ArgumentHelp(
-                "A subsystem whose jobs it can claim, such as session; can be repeated.", valueName: "name"),
+                "A subsystem whose jobs it can claim; can be repeated.", valueName: "name"),
             transform: subsystemName)
         var subsystems: [String] = []
         @Option(
@@ -55,21 +55,16 @@ struct TokenCommand: AsyncParsableCommand {
         func validate() throws {
             guard (role != nil) == (subsystems + services).isEmpty, worker == nil || !subsystems.isEmpty else {
                 throw ValidationError(
-                    "give --subsystem for a pull worker, --service for a service, or only --role for a person")
+                    "give --subsystem for a worker, --service for a service, or only --role for a person")
             }
         }
 
         func run() async throws {
             try await report {
                 let secret = AccessSecret.random()
-                try await settings.load().withCurrentStore("gaia token") { store in
-                    let pulled = try await store.pullSubsystems().map(\.name)
-                    if let other = subsystems.first(where: { !pulled.contains($0) }) {
-                        throw ProcessFailure(
-                            .notFound,
-                            "'\(other)' is not a pull subsystem; "
-                                + "to add it: gaia subsystem add \(other) --pull")
-                    }
+                let loaded = try settings.load()
+                try await loaded.withCurrentStore("gaia token") { store in
+                    for subsystem in subsystems { try await Self.check(subsystem, loaded.features, store) }
                     let hash = AccessSecret.hash(secret)
                     if try await store.addAccessToken(
                         name, hash: hash, subsystems: Set(subsystems).sorted(), worker: worker, role: role,
@@ -82,6 +77,11 @@ struct TokenCommand: AsyncParsableCommand {
                 }
                 Terminal.print("\(secret)")
             }
+        }
+
+        private static func check(_ subsystem: String, _ features: Features, _ store: FleetStore) async throws {
+            for feature in features.on where try await feature.acceptsTokens(for: subsystem, store) { return }
+            throw ProcessFailure(.notFound, "no feature that is on accepts tokens for a subsystem; see features.off")
         }
     }
 
@@ -99,7 +99,7 @@ struct TokenCommand: AsyncParsableCommand {
                         ["token", "role", "subsystems", "worker", "services", "created"],
                         tokens.map { token -> [String] in
                             [
-                                token.name, token.role ?? (token.subsystems.isEmpty ? "service" : "pull"),
+                                token.name, token.role ?? (token.subsystems.isEmpty ? "service" : "worker"),
                                 token.subsystems.joined(separator: ", "),
                                 token.worker ?? (token.subsystems.isEmpty ? "" : "any"),
                                 token.services.joined(separator: ", "), token.createdAt,

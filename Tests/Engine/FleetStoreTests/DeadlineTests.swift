@@ -49,21 +49,4 @@ struct DeadlineTests {
             #expect(try await ledger.record("k").deadlineAt == deadline)
         }
     }
-
-    @Test("For a pull worker it starts with the first claim too")
-    func pulled() async throws {
-        try await PullLedger.with { pull in
-            var job = try Job(SessionTask(title: "t"), key: "k")
-            job.deadline = Self.length
-            _ = try await pull.store.offer(
-                [ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)], by: pull.intake)
-            #expect(try await pull.record("k").deadlineAt == nil)
-            let gone = try await pull.session("gone")
-            #expect(try await pull.claim(gone, request: "r").count == 1)
-            try await pull.store.withdraw(PullRequest(gone, id: "r", jobsMax: 1))
-            #expect(try await pull.record("k").deadlineAt == nil, "the claim reached nobody")
-            #expect(try await pull.keys(pull.session("me")) == ["k"])
-            #expect(try await pull.store.timedClaims(term: pull.term).map(\.deadline) == [Self.length])
-        }
-    }
 }

@@ -107,21 +107,6 @@ struct LostMessageTests {
         }
     }
 
-    @Test("Jobs that wait for a pull worker or run on one need no message")
-    func pulled() async throws {
-        try await PullLedger.with { pull in
-            for key in ["running", "waiting", "without-offer"] { try await pull.offer(key) }
-            _ = try await pull.claim(pull.session("me"), atMost: 1)
-            try await pull.ledger.pool.script(
-                """
-                delete from gaia.offer where key = 'without-offer';
-                update gaia.job set message_seen_at = now() - interval '1 hour';
-                insert into gaia.queue (subsystem, urgent, checked_until) values ('session', false, now());
-                """)
-            #expect(try await scan(pull.ledger) == ["without-offer"])
-        }
-    }
-
     @Test("The last results of a worker are published again once, if it died and its messages may be lost")
     func results() async throws {
         try await Ledger.with { ledger in

@@ -1,4 +1,5 @@
 import FleetStore
+import FleetTestKit
 import PostgresClient
 import Testing
 

@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import PullWorkersFeature
 import Testing
 
 /// Each SQL function that applications can call, left uncommitted, against each duty of the engine. There are two jobs in each state

@@ -11,39 +11,6 @@ struct TimelineTests {
     /// Makes the ledger look as if it had been in another database.
     private static let move = "update gaia.timeline set database_oid = 1"
 
-    @Test(
-        "Tokens of jobs, pull jobs and locks jump at once after a change, and keep rising when the leader has recorded it"
-    )
-    func tokens() async throws {
-        try await PullLedger.with { pull in
-            let (ledger, store) = (pull.ledger, pull.store)
-            let (worker, session) = (try await ledger.worker(), try await pull.session("me"))
-            try await pull.offer("task")
-            func draw() async throws -> [Int64] {
-                let owned = try await ledger.own("k", by: worker)
-                let claim = try await pull.claim(session).head()
-                try await pull.settle(claim, .handedBack, by: session)
-                try await pull.passAffinityWait()
-                let lock = try #require(try await store.tryLock("l", holder: "h", lease: .seconds(3_600)))
-                _ = try await store.unlock("l", token: lock)
-                return [owned.token, claim.token, lock, try await ledger.worker().worker]
-            }
-            #expect(try await store.checkTimeline() == nil)
-            var drawn = [try await draw()]
-            #expect(drawn[0].prefix(3) == [1, 1, 1])
-            try await ledger.pool.script(Self.move)
-            drawn.append(try await draw())
-            #expect(drawn[1].allSatisfy { $0 > 1 << 50 && $0 < 1 << 53 })
-            #expect(try await store.checkTimeline()?.cause == .restore)
-            #expect(try await store.checkTimeline() == nil)
-            drawn += [try await draw(), try await draw()]
-            for (earlier, later) in zip(drawn, drawn.dropFirst()) {
-                #expect(zip(earlier, later).allSatisfy { $0 < $1 })
-            }
-            #expect(try await store.overview().timelineChange?.cause == .restore)
-        }
-    }
-
     @Test("A transaction that has drawn the first token after a change does not block others")
     func openTransaction() async throws {
         try await Ledger.with { ledger in
@@ -83,49 +50,6 @@ struct TimelineTests {
             let registration = WorkerRegistration(name: "w", host: "here", processID: 1, subsystems: ["test"], slots: 1)
             try await ledger.store.restoreWorker(registration, as: WorkerEpoch(worker: worker, epoch: 5))
             #expect(try await ledger.store.beginEpoch(worker: worker, lease: .seconds(60)).epoch == 6)
-        }
-    }
-
-    @Test("A job that must not be repeated is not started again under a claim from before a restore")
-    func notRepeated() async throws {
-        try await PullLedger.with { pull in
-            let (ledger, store) = (pull.ledger, pull.store)
-            let (worker, session) = (try await ledger.worker(), try await pull.session("me"))
-            let once = ClaimRequest(
-                job: Ledger.request("once").job, payload: #"{"n":1}"#, attemptsMax: 5, isRepeatable: false)
-            try await store.checkTimeline()
-            try await ledger.pool.script("update gaia.pull_subsystem set repeatable = false")
-            try await pull.offer("task")
-            let claim = try await pull.claim(session).head()
-            for _ in 0..<2 { #expect(try await ledger.claim(once, by: worker).word == "claimed") }
-            try await ledger.pool.script(Self.move)
-            try await store.checkTimeline()
-            #expect(try await ledger.claim(once, by: worker).word == "ended as indeterminate")
-            #expect(try await pull.settle(claim, .handedBack, by: session) == .indeterminate)
-        }
-    }
-
-    @Test("A token from before a restore is not handed out again", arguments: [false, true])
-    func oldTokens(isNoticed: Bool) async throws {
-        try await PullLedger.with { pull in
-            let store = pull.store
-            try await store.checkTimeline()
-            try await pull.offer("task")
-            _ = try await pull.claim(pull.session("me")).head()
-            func claimsAtRegistration() async throws -> Int {
-                let profile = PullProfile(name: "me", host: "here", subsystems: ["session"])
-                return try await store.register(profile, with: pull.token, lease: noTimeLimit).jobs.count
-            }
-            #expect(try await claimsAtRegistration() == 1)
-            let held = try #require(try await store.tryLock("l", holder: "h", lease: noTimeLimit))
-            let waiter = try await store.queueForLock("l", holder: "w", lease: noTimeLimit, wait: noTimeLimit)
-
-            try await pull.ledger.pool.script(Self.move)
-            if isNoticed { try await store.checkTimeline() }
-            #expect(try await claimsAtRegistration() == 0)
-            #expect(try await store.unlock("l", token: held))
-            await #expect(throws: PostgresError.self) { try await store.holdsLock("l", number: waiter) }
-            #expect(try await store.tryLock("l", holder: "w", lease: noTimeLimit) ?? 0 > waiter)
         }
     }
 

@@ -5,6 +5,7 @@ import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
+import PullWorkersFeature
 import TestSupport
 import Testing
 import WebTestKit

@@ -4,6 +4,8 @@ import FleetStore
 import FleetTestKit
 import Glibc
 import PostgresClient
+import PullWorkersFeature
+import SessionsFeature
 import TestSupport
 import Testing
 import WebTestKit
@@ -181,7 +183,7 @@ struct PullTests {
             let job = try await worker.claim()
             try await eventually("the offer") { try await pull.web.count("offer") == 1 }
             let swift = WorkerRegistration(name: "s", host: "h", processID: 1, subsystems: ["demo"], slots: 1)
-            await #expect(throws: PullRefusal.self) { try await pull.store.register(swift, lease: .seconds(9)) }
+            await #expect(throws: RegistrationRefused.self) { try await pull.store.register(swift, lease: .seconds(9)) }
 
             try await pull.gaia("subsystem", "add", "demo")
             let member = try await fleet.addWorker([definition])

@@ -1,6 +1,8 @@
 import FleetModel
 import FleetTestKit
 import Foundation
+import PullWorkersFeature
+import SessionsFeature
 import TestSupport
 import Testing
 import WebTestKit

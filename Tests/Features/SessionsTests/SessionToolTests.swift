@@ -4,6 +4,8 @@ import FleetStore
 import FleetTestKit
 import Foundation
 import PostgresClient
+import PullWorkersFeature
+import SessionsFeature
 import TestSupport
 import Testing
 import WebTestKit

@@ -7,6 +7,7 @@ import FleetStore
 import FleetTestKit
 import Foundation
 import GatewayFeature
+import SessionsFeature
 import TestSupport
 import Testing
 

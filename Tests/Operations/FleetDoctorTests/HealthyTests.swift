@@ -4,6 +4,8 @@ import FleetStack
 import FleetStatus
 import FleetTestKit
 import Foundation
+import PullWorkersFeature
+import SessionsFeature
 import TestSupport
 import Testing
 

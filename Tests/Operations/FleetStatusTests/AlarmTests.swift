@@ -27,7 +27,7 @@ struct AlarmTests {
     func sessions() {
         func fleet(leaseSeconds: Double) -> FleetSnapshot {
             let sessions = (1...500).map {
-                worker("s\($0)", id: Int64($0) + 1, leaseSeconds: leaseSeconds, load: [], mode: .pull)
+                worker("s\($0)", id: Int64($0) + 1, leaseSeconds: leaseSeconds, load: [], mode: .remote)
             }
             return snapshot(ledger(sessions + [worker()]))
         }

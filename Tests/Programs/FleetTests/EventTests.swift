@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import FleetTestKit
+import SessionsFeature
 import TestSupport
 import Testing
 import WebTestKit

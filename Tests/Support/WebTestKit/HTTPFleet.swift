@@ -8,6 +8,7 @@ import FleetTestKit
 import FleetWeb
 import Glibc
 import PostgresClient
+import PullWorkersFeature
 import ServiceLifecycle
 import TestSupport
 

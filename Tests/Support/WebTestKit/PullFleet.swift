@@ -4,6 +4,7 @@ import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
+import SessionsFeature
 import TestSupport
 import Testing
 

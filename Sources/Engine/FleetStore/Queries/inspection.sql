@@ -26,7 +26,6 @@ select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as
     j.crashes, j.urgent, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
     j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
     w.name as worker, w.state as worker_state,
-    (select q.question from gaia.pull_worker q where q.worker = w.id and q.answer is null) as question,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
     w.mode is not distinct from 'remote' or exists (
         select from pg_locks l
@@ -124,7 +123,6 @@ select id, name, host, process_id, version, state, subsystems, epoch, mode,
     case mode when 'intake' then 0 else slots end as slots,
     case mode when 'intake' then 0 when 'push' then busy
         else (select count(*)::int4 from gaia.remote_claim c where c.worker = w.id and c.epoch = w.epoch) end as busy,
-    (select l.status from gaia.live_pull_worker l where l.id = w.id) as pull_status,
     (extract(epoch from lease_until - now()) * 1000)::int8 as lease_ms,
     (extract(epoch from lease_until - renewed_at) * 1000)::int8 as lease_whole_ms,
     extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,

@@ -59,7 +59,7 @@ actor CodingSession {
     /// Lets the heartbeats begin. Only the first call has an effect.
     func start(clientName: String?) {
         if isStarted { return }
-        profile.kind = kind ?? clientName.flatMap { SessionTask.flaw(inName: $0) == nil ? $0 : nil } ?? "mcp"
+        profile.kind = kind ?? clientName.flatMap { PullLimit.flaw(inName: $0) == nil ? $0 : nil } ?? "mcp"
         isStarted = true
         wakeUp.notify()
     }

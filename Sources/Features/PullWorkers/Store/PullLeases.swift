@@ -1,4 +1,6 @@
+import FleetConfiguration
 import FleetModel
+import FleetStore
 import FoundationEssentials
 import PostgresClient
 
@@ -51,7 +53,7 @@ package struct PullCaller: Sendable {
 }
 
 /// A request about pull workers was refused, and nothing has changed. The description says what to do.
-package struct PullRefusal: Error, Sendable, CustomStringConvertible {
+package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
     /// The `code` of the error response.
     package enum Code: String, Sendable {
         case unknownWorker = "unknown-worker"
@@ -69,6 +71,7 @@ package struct PullRefusal: Error, Sendable, CustomStringConvertible {
 
     package let code: Code
     package let description: String
+    package var exitStatus: ProcessFailure.Status { .refused }
 
     package init(_ code: Code, _ description: String) { (self.code, self.description) = (code, description) }
 
@@ -80,26 +83,6 @@ package struct PullRefusal: Error, Sendable, CustomStringConvertible {
         ]
         guard let code = codes[error.sqlState] else { return nil }
         self.init(code, error.message)
-    }
-}
-
-/// What a secret allows pull workers or services to do.
-package struct AccessToken: Sendable {
-    package let id: Int64
-    package let name: String
-    package let subsystems: [String]
-    /// The only worker name that can use it; nil for any name.
-    package let worker: String?
-    package let createdAt: String
-    /// Nil unless it is a token for the dashboard.
-    package let role: String?
-    /// The services in which it can register instances.
-    package let services: [String]
-
-    fileprivate init(_ row: PostgresRow) throws {
-        (id, name, subsystems, worker) = try (row.get(0), row.get(1), row.get(2), row.get(3))
-        (role, services) = try (row.get(5), row.get(6))
-        createdAt = try row.get(4, as: PostgresTimestamp.self).iso8601
     }
 }
 
@@ -155,7 +138,7 @@ extension FleetStore {
     /// Ends a lease. The worker's jobs are offered to others at once, unless they must not be repeated.
     package func leave(_ caller: PullCaller) async throws {
         let answers = try await refusable([
-            caller.check(epoch: false), (SQL.releaseWorker, caller.owner.values), (SQL.pullLeft, caller.owner.values),
+            caller.check(epoch: false), Self.releasing(caller.owner), (SQL.pullLeft, caller.owner.values),
         ])
         if answers[2].isEmpty { try await check(caller) }
     }
@@ -167,39 +150,4 @@ extension FleetStore {
     func refusable(_ statements: [(PostgresStatement, [PostgresValue])]) async throws -> [PostgresRows] {
         do { return try await pool.pipeline(statements) } catch { throw PullRefusal(error) ?? error }
     }
-
-    // MARK: Access tokens
-
-    /// - Parameter hash: the SHA-256 of the secret. The secret itself never reaches the database or its log.
-    /// - Returns: false if the name is taken.
-    package func addAccessToken(
-        _ name: String, hash: String, subsystems: [String], worker: String? = nil, role: DashboardUser.Role? = nil,
-        services: [String] = []
-    ) async throws -> Bool {
-        try await !pool.execute(
-            SQL.tokenAdd,
-            [
-                .text(name), .text(hash), .textArray(subsystems), worker.map { .text($0) } ?? .null,
-                role.map { .text($0.rawValue) } ?? .null, .textArray(services),
-            ]
-        ).isEmpty
-    }
-
-    package func accessToken(hash: String) async throws -> AccessToken? {
-        try await pool.execute(SQL.tokenFind, [.text(hash)]).first.map { try AccessToken($0) }
-    }
-
-    package func accessTokens() async throws -> [AccessToken] {
-        try await pool.execute(SQL.tokenList).map { try AccessToken($0) }
-    }
-
-    /// - Returns: false if there is no such token.
-    package func removeAccessToken(_ name: String) async throws -> Bool {
-        try await pool.execute(SQL.tokenRemove, [.text(name)]).affectedRows > 0
-    }
-}
-
-extension WorkerEpoch {
-    /// The first two parameters of most statements about a pull worker.
-    var values: [PostgresValue] { [.int64(worker), .int32(epoch)] }
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// A subsystem that pull workers serve, with the defaults for its jobs.
@@ -30,15 +31,19 @@ extension FleetStore {
     /// Notifies `gaia web` that a waiting claim may succeed now.
     package static let offerChannel = "gaia_offer"
 
-    /// Stores delivered jobs and offers them to pull workers. Answers like ``claim(_:by:)``, but a job that would have been claimed
-    /// is ``ClaimAnswer/parked``.
-    package func offer(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+    /// Stores delivered jobs and offers them to pull workers. Answers like `claim(_:by:)`, but a job that would have been claimed
+    /// is `parked`.
+    package func offer(_ requests: [ClaimRequest], by owner: WorkerEpoch, types: [PullType]) async throws
+        -> [ClaimAnswer]
+    {
         try await ask(requests) { requests in
             // With 0 the subsystem's own number of attempts applies.
             let jobs = requests.map {
                 ClaimRequest(job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0)
             }
-            let tasks = try requests.map { $0.job.type == SessionTask.type ? try SessionTask.row(of: $0.payload) : nil }
+            let tasks = try requests.map { request in
+                try types.first { $0.definition.type == request.job.type }?.task(request.payload)
+            }
             let others = try await lockingJobs(SQL.offer, Self.columns(jobs) + [.textArray(tasks)])
                 .filter { try $0.get(1, as: String.self) != "offered" }.map { try $0.get(0, as: Int.self) - 1 }
             var answers = [ClaimAnswer](repeating: .parked, count: requests.count)

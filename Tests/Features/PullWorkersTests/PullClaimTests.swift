@@ -1,6 +1,8 @@
 import FleetModel
 import FleetStore
+import FleetTestKit
 import PostgresClient
+import PullWorkersFeature
 import Testing
 
 @Suite("Claims and leases of pull workers", .timeLimit(.minutes(30)))

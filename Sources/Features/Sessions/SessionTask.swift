@@ -1,3 +1,6 @@
+import FleetModel
+import PullWorkersFeature
+
 /// `session.task.v1`: a task for an AI coding session. Sessions claim it over HTTP; see docs/sessions.md.
 package struct SessionTask: JobParameters, Equatable {
     package static let type: JobType = "session.task.v1"
@@ -5,11 +8,11 @@ package struct SessionTask: JobParameters, Equatable {
         [
             "title": .string(description: "one line that names the task", lengthMax: titleMax),
             "instructions": .string(description: "what the session should do"),
-            "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: nameMax),
+            "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: PullLimit.name),
             "priority": .integer(
                 description: "higher numbers go first; 0 when absent", min: priorities.lowerBound,
                 max: priorities.upperBound),
-            "capabilities": .array(of: .string(lengthMax: nameMax), description: "what the session must have"),
+            "capabilities": .array(of: .string(lengthMax: PullLimit.name), description: "what the session must have"),
             "paths": .array(
                 of: .string(lengthMax: pathMax),
                 description: "files and directories that it changes; tasks that overlap do not run at the same time"),
@@ -35,8 +38,6 @@ package struct SessionTask: JobParameters, Equatable {
         case estimateMinutes = "estimate_minutes"
     }
 
-    /// The longest name of a lesson, capability or session, in Unicode code points.
-    package static let nameMax = 100
     /// The most capabilities or paths.
     package static let listMax = 100
     static let titleMax = 200
@@ -73,15 +74,15 @@ package struct SessionTask: JobParameters, Equatable {
 
     package func validate() throws(InvalidParameters) {
         let texts = [
-            ("title", [title], Self.titleMax), ("lesson", lesson.map { [$0] } ?? [], Self.nameMax),
-            ("capabilities", capabilities ?? [], Self.nameMax), ("paths", paths ?? [], Self.pathMax),
+            ("title", [title], Self.titleMax), ("lesson", lesson.map { [$0] } ?? [], PullLimit.name),
+            ("capabilities", capabilities ?? [], PullLimit.name), ("paths", paths ?? [], Self.pathMax),
         ]
         for (name, values, lengthMax) in texts {
             if values.count > Self.listMax {
                 throw InvalidParameters("'\(name)' can have at most \(Self.listMax) entries")
             }
             for value in values {
-                if let flaw = Self.flaw(inName: value, lengthMax: lengthMax) {
+                if let flaw = PullLimit.flaw(inName: value, lengthMax: lengthMax) {
                     throw InvalidParameters("'\(name)' \(flaw)")
                 }
             }
@@ -103,19 +104,12 @@ package struct SessionTask: JobParameters, Equatable {
         }
     }
 
-    /// Checks the name of a lesson, capability or session. Returns what is wrong with it, or nil.
-    package static func flaw(inName name: String, lengthMax: Int = nameMax) -> String? {
-        let isValid =
-            (1...lengthMax).contains(name.unicodeScalars.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
-        return isValid ? nil : "must have 1 to \(lengthMax) characters, and no control characters"
-    }
-
     private static func segments(_ path: String) -> [String] {
         path.utf8.split(separator: UInt8(ascii: "/")).map { String(decoding: $0, as: UTF8.self) }.filter { $0 != "." }
     }
 
     /// The columns of `gaia.task` for a payload, as JSON. `./src/` and `src` become the same path; the root is `.`.
-    package static func row(of payload: String) throws(InvalidParameters) -> String {
+    private static func row(of payload: String) throws(InvalidParameters) -> String {
         let task = try PayloadCoding.decode(Self.self, from: Array(payload.utf8))
         let paths = (task.paths ?? []).map(segments)
         func set(_ texts: [String]) -> JSONValue {
@@ -136,27 +130,6 @@ package struct SessionTask: JobParameters, Equatable {
     /// Describes and checks the type.
     package static let definition = JobDefinition(
         pulled: Self.self, summary: "a task for an AI coding session", retry: RetryPolicy(attemptsMax: 3))
-}
 
-extension JobDefinition {
-    /// A type that pull workers run. The definition only checks payloads.
-    fileprivate init<Parameters: JobParameters>(pulled: Parameters.Type, summary: String, retry: RetryPolicy) {
-        self.init(pulled, summary: summary, retry: retry, timeout: .seconds(600)) { (_, _) -> Void in
-            throw JobFailure(.permanent, code: "pull-only", message: "only pull workers can run this type")
-        }
-    }
-
-    /// Accepts any payload.
-    private struct AnyParameters: JobParameters {
-        static let type: JobType = "any.any.v1"
-        init(from decoder: any Decoder) {}
-    }
-
-    /// Checks the jobs of a pull subsystem. The fleet knows only the payloads of tasks; pull workers check the others.
-    /// Metrics count those as `SUBSYSTEM.any.v1`, because producers can use any number of types.
-    package static func pulled(subsystem: String) throws(JobTypeError) -> JobDefinition {
-        if subsystem == SessionTask.type.subsystem { return SessionTask.definition }
-        return JobDefinition(pulled: AnyParameters.self, summary: "", retry: RetryPolicy())
-            .renamed(try JobType(validating: "\(subsystem).any.v1"))
-    }
+    package static let pullType = PullType(definition) { try row(of: $0) }
 }

@@ -1,25 +1,6 @@
 import FleetModel
+import FleetStore
 import PostgresClient
-
-/// Names one claim of a job.
-package struct ClaimID: Sendable, Hashable {
-    package let identity: JobIdentity
-    package let token: Int64
-
-    package init(_ identity: JobIdentity, token: Int64) { (self.identity, self.token) = (identity, token) }
-
-    /// From the columns subsystem, key and token.
-    init(_ row: PostgresRow) throws {
-        try self.init(JobIdentity(subsystem: row.get(0), key: row.get(1)), token: row.get(2))
-    }
-}
-
-extension [ClaimID] {
-    /// Subsystems, keys and tokens.
-    var values: [PostgresValue] {
-        [.textArray(map(\.identity.subsystem)), .textArray(map(\.identity.key)), .int64Array(map(\.token))]
-    }
-}
 
 /// A pull worker's request for jobs.
 package struct PullRequest: Sendable {
@@ -235,7 +216,7 @@ extension FleetStore {
             owned, .textArray(owned.map(\.identity.subsystem)), .textArray(owned.map(\.identity.key)),
             attempts.first?.value.worker ?? "")
         let ended = values(owner, outcomes.map(\.claim)) + [.text(verb), .textArray(outcomes.map(\.note))]
-        let rows = try await run([(SQL.complete, written), (SQL.pullSettle, ended)])[1]
+        let rows = try await run([(Self.completeStatement, written), (SQL.pullSettle, ended)])[1]
         return try zip(completions, rows).map { completion, row in
             guard let name = try row.get(0, as: String?.self) else { return .stale }
             if try row.get(1), let completion, let attempt = attempts[completion.identity] {

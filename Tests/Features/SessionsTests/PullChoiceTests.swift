@@ -2,6 +2,8 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import PullWorkersFeature
+import SessionsFeature
 import TestSupport
 import Testing
 

@@ -1,22 +1,25 @@
 import FleetModel
 import FleetStore
-import FleetTestKit
 import Logging
 import PostgresClient
 import Testing
 
 /// A database for one test.
-struct Ledger: Sendable {
-    let store: FleetStore
-    let pool: PostgresPool
-    let configuration: PostgresConfiguration
+package struct Ledger: Sendable {
+    package let store: FleetStore
+    package let pool: PostgresPool
+    package let configuration: PostgresConfiguration
 
-    static let logger = Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }
+    package init(store: FleetStore, pool: PostgresPool, configuration: PostgresConfiguration) {
+        (self.store, self.pool, self.configuration) = (store, pool, configuration)
+    }
+
+    package static let logger = Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }
 
     /// - Parameters:
     ///   - migrated: whether to create the schema first.
     ///   - body: runs with the database, which is dropped afterwards.
-    static func with(migrated: Bool = true, _ body: @Sendable (Ledger) async throws -> Void) async throws {
+    package static func with(migrated: Bool = true, _ body: @Sendable (Ledger) async throws -> Void) async throws {
         await semaphore.wait()
         defer { semaphore.signal() }
         try await TestStack.shared().withDatabase(migrated: migrated) { url in
@@ -38,17 +41,17 @@ struct Ledger: Sendable {
 // MARK: Steps and checks of tests
 
 extension Ledger {
-    static let subsystem = "test"
+    package static let subsystem = "test"
 
-    func worker(_ name: String = "w", lease: Duration = .seconds(3_600)) async throws -> WorkerEpoch {
+    package func worker(_ name: String = "w", lease: Duration = .seconds(3_600)) async throws -> WorkerEpoch {
         try await store.register(
             WorkerRegistration(name: name, host: "here", processID: 1, subsystems: [Self.subsystem], slots: 5),
             lease: lease)
     }
 
-    static func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
+    package static func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
 
-    static func request(
+    package static func request(
         _ key: String, type: JobType = "test.do.v1", payload: String = #"{"n":1}"#, replyTo: String? = nil,
         correlationID: String? = nil, deadline: Duration? = nil, attemptsMax: Int = 5
     ) -> ClaimRequest {
@@ -58,13 +61,14 @@ extension Ledger {
         return ClaimRequest(job: job, payload: payload, attemptsMax: attemptsMax)
     }
 
-    func claim(_ request: ClaimRequest, by owner: WorkerEpoch) async throws -> ClaimAnswer {
+    package func claim(_ request: ClaimRequest, by owner: WorkerEpoch) async throws -> ClaimAnswer {
         try #require(try await store.claim([request], by: owner).first)
     }
 
     /// Claims a job and fails if that is not possible.
     @discardableResult
-    func own(_ key: String, by owner: WorkerEpoch, sourceLocation: SourceLocation = #_sourceLocation) async throws
+    package func own(_ key: String, by owner: WorkerEpoch, sourceLocation: SourceLocation = #_sourceLocation)
+        async throws
         -> Ownership
     {
         let answer = try await claim(Self.request(key), by: owner)
@@ -72,20 +76,22 @@ extension Ledger {
     }
 
     /// Completes a job in the name of the epoch that claimed it last.
-    func complete(_ key: String, _ ownership: Ownership, _ settlement: Settlement) async throws -> CompletionAnswer {
+    package func complete(_ key: String, _ ownership: Ownership, _ settlement: Settlement) async throws
+        -> CompletionAnswer
+    {
         let completion = Completion(
             identity: Self.identity(key), owner: try await store.lastOwner(of: Self.identity(key)),
             token: ownership.token, attempt: ownership.attempt, settlement: settlement)
         return try #require(try await store.complete([completion], worker: "w").first)
     }
 
-    func record(_ key: String) async throws -> JobRecord {
+    package func record(_ key: String) async throws -> JobRecord {
         let records = try await store.job(key, subsystem: Self.subsystem)
         return try #require(records.first)
     }
 
     /// Moves the due time of a job and its scheduled row into the past.
-    func passTime(of key: String, hours: Int = 1) async throws {
+    package func passTime(of key: String, hours: Int = 1) async throws {
         try await pool.script(
             """
             update gaia.job set not_before = not_before - interval '\(hours) hours' where key = '\(key)';
@@ -93,15 +99,15 @@ extension Ledger {
             """)
     }
 
-    struct ScheduledJobRow: Equatable {
-        var reason: String
-        var worker: Int64?
-        var epoch: Int32?
+    package struct ScheduledJobRow: Equatable {
+        package var reason: String
+        package var worker: Int64?
+        package var epoch: Int32?
         /// Milliseconds from now.
-        var due: Int64
+        package var due: Int64
     }
 
-    func scheduledJob(_ key: String) async throws -> ScheduledJobRow? {
+    package func scheduledJob(_ key: String) async throws -> ScheduledJobRow? {
         let statement = PostgresStatement(
             name: "test-scheduled-job",
             sql: """
@@ -113,20 +119,20 @@ extension Ledger {
         }
     }
 
-    func waiters(_ key: String) async throws -> [Waiter] { try await store.waiters(of: [Self.identity(key)]) }
+    package func waiters(_ key: String) async throws -> [Waiter] { try await store.waiters(of: [Self.identity(key)]) }
 }
 
 extension ClaimAnswer {
-    var ownership: Ownership? {
+    package var ownership: Ownership? {
         if case .claimed(let ownership) = self { ownership } else { nil }
     }
 
-    var result: JobResult? {
+    package var result: JobResult? {
         if case .finished(let result) = self { result } else { nil }
     }
 
     /// The name of the answer, for comparisons.
-    var word: String {
+    package var word: String {
         switch self {
         case .claimed: "claimed"
         case .finished: "finished"

@@ -1,0 +1,46 @@
+import FleetHost
+import FleetModel
+
+/// The only job type of a pull subsystem. The fleet checks its payloads, and reads from them who can get a job.
+package struct PullType: Sendable {
+    let definition: JobDefinition
+    /// The columns of `gaia.task` for a payload, as JSON.
+    let task: @Sendable (String) throws -> String
+
+    package init(_ definition: JobDefinition, task: @escaping @Sendable (String) throws -> String) {
+        (self.definition, self.task) = (definition, task)
+    }
+
+    var subsystem: String { definition.type.subsystem }
+}
+
+/// A feature that has a pull subsystem of its own.
+package protocol PullSubsystemFeature: Feature {
+    var pullType: PullType { get }
+}
+
+extension Features {
+    var pullTypes: [PullType] { on.compactMap { ($0 as? any PullSubsystemFeature)?.pullType } }
+}
+
+extension JobDefinition {
+    /// A type that pull workers run. The definition only checks payloads.
+    package init<Parameters: JobParameters>(pulled: Parameters.Type, summary: String, retry: RetryPolicy) {
+        self.init(pulled, summary: summary, retry: retry, timeout: .seconds(600)) { (_, _) -> Void in
+            throw JobFailure(.permanent, code: "pull-only", message: "only pull workers can run this type")
+        }
+    }
+
+    /// Accepts any payload.
+    private struct AnyParameters: JobParameters {
+        static let type: JobType = "any.any.v1"
+        init(from decoder: any Decoder) {}
+    }
+
+    /// Takes all jobs of a subsystem whose payloads only its pull workers know. Metrics count them as `SUBSYSTEM.any.v1`, because
+    /// producers can use any number of types.
+    static func anyPayload(of subsystem: String) throws(JobTypeError) -> JobDefinition {
+        JobDefinition(pulled: AnyParameters.self, summary: "", retry: RetryPolicy())
+            .renamed(try JobType(validating: "\(subsystem).any.v1"))
+    }
+}

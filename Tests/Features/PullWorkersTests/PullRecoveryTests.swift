@@ -1,0 +1,127 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import PullWorkersFeature
+import SessionsFeature
+import TestSupport
+import Testing
+
+@Suite("Pull workers with deadlines, lost messages and restores", .timeLimit(.minutes(30)))
+struct PullRecoveryTests {
+    /// Makes the ledger look as if it had been in another database.
+    private static let move = "update gaia.timeline set database_oid = 1"
+
+    @Test("A deadline starts with the first claim")
+    func deadline() async throws {
+        try await PullLedger.with { pull in
+            var job = try Job(SessionTask(title: "t"), key: "k")
+            job.deadline = .seconds(3_600)
+            _ = try await pull.store.offer(
+                [ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)], by: pull.intake,
+                types: [SessionTask.pullType])
+            #expect(try await pull.record("k").deadlineAt == nil)
+            let gone = try await pull.session("gone")
+            #expect(try await pull.claim(gone, request: "r").count == 1)
+            try await pull.store.withdraw(PullRequest(gone, id: "r", jobsMax: 1))
+            #expect(try await pull.record("k").deadlineAt == nil, "the claim reached nobody")
+            #expect(try await pull.keys(pull.session("me")) == ["k"])
+            #expect(try await pull.store.timedClaims(term: pull.term).map(\.deadline) == [.seconds(3_600)])
+        }
+    }
+
+    @Test("Jobs that wait for a pull worker or run on one need no message")
+    func messages() async throws {
+        try await PullLedger.with { pull in
+            for key in ["running", "waiting", "without-offer"] { try await pull.offer(key) }
+            _ = try await pull.claim(pull.session("me"), atMost: 1)
+            try await pull.ledger.pool.script(
+                """
+                delete from gaia.offer where key = 'without-offer';
+                update gaia.job set message_seen_at = now() - interval '1 hour';
+                insert into gaia.queue (subsystem, urgent, checked_until) values ('session', false, now());
+                """)
+            var findings: [JobQueue: QueueFindings] = [:]
+            _ = try await pull.store.compare(pages: 0..<1_000, wait: .zero, into: &findings)
+            let due: [String] = try await pull.value(
+                "select array(select key from gaia.scheduled_job where due_at <= now())")
+            #expect(due == ["without-offer"])
+        }
+    }
+
+    @Test(
+        "Tokens of jobs, pull jobs and locks jump at once after a change, and keep rising when the leader has recorded it"
+    )
+    func tokens() async throws {
+        try await PullLedger.with { pull in
+            let (ledger, store) = (pull.ledger, pull.store)
+            let (worker, session) = (try await ledger.worker(), try await pull.session("me"))
+            try await pull.offer("task")
+            func draw() async throws -> [Int64] {
+                let owned = try await ledger.own("k", by: worker)
+                let claim = try await pull.claim(session).head()
+                try await pull.settle(claim, .handedBack, by: session)
+                try await pull.passAffinityWait()
+                let lock = try #require(try await store.tryLock("l", holder: "h", lease: .seconds(3_600)))
+                _ = try await store.unlock("l", token: lock)
+                return [owned.token, claim.token, lock, try await ledger.worker().worker]
+            }
+            #expect(try await store.checkTimeline() == nil)
+            var drawn = [try await draw()]
+            #expect(drawn[0].prefix(3) == [1, 1, 1])
+            try await ledger.pool.script(Self.move)
+            drawn.append(try await draw())
+            #expect(drawn[1].allSatisfy { $0 > 1 << 50 && $0 < 1 << 53 })
+            #expect(try await store.checkTimeline()?.cause == .restore)
+            #expect(try await store.checkTimeline() == nil)
+            drawn += [try await draw(), try await draw()]
+            for (earlier, later) in zip(drawn, drawn.dropFirst()) {
+                #expect(zip(earlier, later).allSatisfy { $0 < $1 })
+            }
+            #expect(try await store.overview().timelineChange?.cause == .restore)
+        }
+    }
+
+    @Test("A job that must not be repeated is not started again under a claim from before a restore")
+    func notRepeated() async throws {
+        try await PullLedger.with { pull in
+            let (ledger, store) = (pull.ledger, pull.store)
+            let (worker, session) = (try await ledger.worker(), try await pull.session("me"))
+            let once = ClaimRequest(
+                job: Ledger.request("once").job, payload: #"{"n":1}"#, attemptsMax: 5, isRepeatable: false)
+            try await store.checkTimeline()
+            try await ledger.pool.script("update gaia.pull_subsystem set repeatable = false")
+            try await pull.offer("task")
+            let claim = try await pull.claim(session).head()
+            for _ in 0..<2 { #expect(try await ledger.claim(once, by: worker).word == "claimed") }
+            try await ledger.pool.script(Self.move)
+            try await store.checkTimeline()
+            #expect(try await ledger.claim(once, by: worker).word == "ended as indeterminate")
+            #expect(try await pull.settle(claim, .handedBack, by: session) == .indeterminate)
+        }
+    }
+
+    @Test("A token from before a restore is not handed out again", arguments: [false, true])
+    func oldTokens(isNoticed: Bool) async throws {
+        try await PullLedger.with { pull in
+            let store = pull.store
+            try await store.checkTimeline()
+            try await pull.offer("task")
+            _ = try await pull.claim(pull.session("me")).head()
+            func claimsAtRegistration() async throws -> Int {
+                let profile = PullProfile(name: "me", host: "here", subsystems: ["session"])
+                return try await store.register(profile, with: pull.token, lease: noTimeLimit).jobs.count
+            }
+            #expect(try await claimsAtRegistration() == 1)
+            let held = try #require(try await store.tryLock("l", holder: "h", lease: noTimeLimit))
+            let waiter = try await store.queueForLock("l", holder: "w", lease: noTimeLimit, wait: noTimeLimit)
+
+            try await pull.ledger.pool.script(Self.move)
+            if isNoticed { try await store.checkTimeline() }
+            #expect(try await claimsAtRegistration() == 0)
+            #expect(try await store.unlock("l", token: held))
+            await #expect(throws: PostgresError.self) { try await store.holdsLock("l", number: waiter) }
+            #expect(try await store.tryLock("l", holder: "w", lease: noTimeLimit) ?? 0 > waiter)
+        }
+    }
+}
