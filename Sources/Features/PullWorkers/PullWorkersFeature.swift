@@ -16,6 +16,7 @@ package struct PullWorkersFeature: Feature {
         functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
     package let commands: [any ParsableCommand.Type] = [SubsystemCommand.self]
+    package let webURLVariables = ["GAIA_PULL_URL"]
 
     package init() {}
 

@@ -61,6 +61,9 @@ package protocol Feature: Sendable {
     func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart?
     /// Its routes and background work in `gaia web`.
     func web(_ context: WebContext) throws -> (any WebPart)?
+    /// Environment variables in which its clients expect the URL of `gaia web`. `gaia up` prints them.
+    var webURLVariables: [String] { get }
+
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
     /// Whether an access token can be made for the jobs of this subsystem. Throw an error to tell the operator why not.
@@ -90,6 +93,7 @@ extension Feature {
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
+    package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
     package func acceptsTokens(for _: String, _: FleetStore) async throws -> Bool { false }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }

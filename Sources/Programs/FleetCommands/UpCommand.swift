@@ -50,9 +50,12 @@ extension FleetConfiguration {
         server.isDevelopment = true
         let web = try self.web(server, registry) {
             webStart.ready(on: $0)
-            let url: PrintableText = "  export GAIA_PULL_URL='http://\($0.description)'"
+            let address = $0.description
+            let urls: [PrintableText] = features.on.flatMap(\.webURLVariables).map {
+                "  export \($0)='http://\(address)'"
+            }
             let page: PrintableText = "The dashboard: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
-            ready.partIsReady(adding: [url] + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
+            ready.partIsReady(adding: urls + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
         }
         let fleet = DevelopmentFleet(settings: self, token: server.token, monitor: monitor, banner: ready)
         var added: [any Service] = []

@@ -3,7 +3,7 @@ import FleetStore
 import FoundationEssentials
 import PostgresClient
 
-/// A live pull worker and what it does. Its JSON is `Session` in openapi.json.
+/// A live pull worker and what it does. Its JSON is `Session` in `/openapi.json`.
 package struct SessionRecord: Sendable, Codable {
     package struct Job: Sendable, Codable {
         /// `SUBSYSTEM/KEY`.

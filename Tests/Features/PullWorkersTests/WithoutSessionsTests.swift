@@ -1,0 +1,31 @@
+import FleetHost
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PullWorkersFeature
+import Testing
+
+@Suite("Pull workers without the feature sessions", .timeLimit(.minutes(30)))
+struct WithoutSessionsTests {
+    @Test("There is no subsystem session, and a job of another subsystem is offered, claimed and completed")
+    func job() async throws {
+        try await Ledger.with(migrated: false) { ledger in
+            let store = ledger.store
+            _ = try await store.migrate(Features([PullWorkersFeature()]).schemas)
+            try await store.serveByPull("test")
+            #expect(try await store.pullSubsystems().map(\.name) == ["test"])
+            let intake = try await store.register(
+                WorkerRegistration(
+                    name: "web", host: "here", processID: 1, subsystems: ["test"], slots: 1, mode: .intake),
+                lease: .seconds(3_600))
+            _ = try await store.addAccessToken("t", hash: "h", subsystems: ["test"])
+            let token = try #require(try await store.accessToken(hash: "h"))
+            let pull = PullLedger(
+                ledger: ledger, intake: intake, term: try await store.beginTerm(name: "d"), token: token)
+
+            #expect(try await store.offer([Ledger.request("k")], by: intake, types: []).map(\.word) == ["parked"])
+            let worker = try await pull.session("w") { $0.subsystems = ["test"] }
+            #expect(try await pull.settle(pull.claim(worker).head(), by: worker) == .succeeded)
+        }
+    }
+}
