@@ -5,7 +5,6 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
-import FleetPages
 import FleetStore
 import FleetWeb
 import PostgresClient
@@ -21,6 +20,8 @@ package struct MemoryFeature: Feature {
         }
     ]
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
+    /// The payloads of these jobs are data about people.
+    package let privateTypes = ["memory"]
     package let gatewayPaths = ["memory"]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
@@ -31,13 +32,6 @@ package struct MemoryFeature: Feature {
     package init() {}
 
     package func web(_ context: WebContext) throws -> (any WebPart)? { try MemoryAPI(context) }
-
-    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
-        var part = PagePart()
-        // The payloads of these jobs are data about people.
-        part.privateTypes = ["memory"]
-        return part
-    }
 
     /// Enqueues jobs that embed new memories, in batches. The rules are in `gaia.memory_tick`.
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {

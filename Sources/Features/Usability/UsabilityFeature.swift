@@ -17,6 +17,8 @@ package struct UsabilityFeature: Feature {
         }
     ]
     package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]
+    /// The payloads of these jobs are data about learners.
+    package let privateTypes = ["usability"]
     package let demos: [any Demo.Type] = [ClassroomDemo.self]
     package let metrics = [
         "gaia_usability_events_total": "Events of learners, by outcome: stored, repeated, withheld or rejected."

@@ -54,6 +54,9 @@ package protocol Feature: Sendable {
     var faults: [Fault] { get }
     /// Roles of people who can open only some of its pages.
     var roles: [PageRole] { get }
+    /// Types and subsystems whose payloads, results and error messages only operators can see on pages. This also holds while the
+    /// feature is off, because its jobs stay in the ledger.
+    var privateTypes: [String] { get }
 
     /// Its alarms, and its part in `gaia status`, `gaia top` and `gaia job explain`.
     func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
@@ -90,6 +93,7 @@ extension Feature {
     package var gatewayPaths: [String] { [] }
     package var faults: [Fault] { [] }
     package var roles: [PageRole] { [] }
+    package var privateTypes: [String] { [] }
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }

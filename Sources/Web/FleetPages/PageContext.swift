@@ -40,7 +40,7 @@ extension PageBuilder {
     package var store: FleetStore { FleetStore(pool: site.pool.use()) }
     package var settings: PageSettings {
         var settings = site.settings
-        if !isOperator { settings.hiddenTypes += site.parts.flatMap(\.privateTypes) }
+        if !isOperator { settings.hiddenTypes += site.privateTypes }
         return settings
     }
     package var isOperator: Bool { user.role == .operator }

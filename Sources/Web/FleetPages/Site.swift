@@ -29,14 +29,18 @@ package final class Site: Pages, Service {
     let routes: [PageRoute]
     /// A hash of all assets. It is part of their addresses, so browsers can keep them.
     let version: String
+    /// Types and subsystems whose payloads, results and error messages only operators can see.
+    let privateTypes: [String]
     private let assets: [String: Asset]
     private let roles: [PageRole]
     private let signIn: SignIn
     private let logger: Logger
 
     package init(
-        _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart], roles: [PageRole], logger: Logger
+        _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart], roles: [PageRole],
+        privateTypes: [String], logger: Logger
     ) throws {
+        self.privateTypes = privateTypes
         (self.settings, self.parts, self.roles, self.logger) = (settings, parts, roles, logger)
         // The feature that has the start page comes first in the menu.
         func hasStart(_ part: PagePart) -> Bool { part.routes.contains { $0.path == "/" } }
@@ -84,7 +88,9 @@ package final class Site: Pages, Service {
     }
 
     package func serves(_ path: String) -> Bool {
-        needsUser(path) || path == "/sign-in" || path == "/sign-out" || assets[path] != nil
+        // Without pages there is nothing to sign in to.
+        guard parts.contains(where: { !$0.routes.isEmpty }) else { return false }
+        return needsUser(path) || path == "/sign-in" || path == "/sign-out" || assets[path] != nil
     }
 
     private func needsUser(_ path: String) -> Bool { path == "/" || routes.contains { $0.path == path } }

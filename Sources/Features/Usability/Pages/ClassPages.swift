@@ -44,8 +44,6 @@ struct ClassPages: PageBuilder {
             "/classroom.css": Asset(EmbeddedText.classroom_css, type: "text/css"),
             "/classroom.js": Asset(EmbeddedText.classroom_js, type: "text/javascript"),
         ]
-        // The payloads of these jobs are data about learners.
-        part.privateTypes = ["usability"]
         return part
     }
 
