@@ -39,7 +39,7 @@ worker:
   lease_ms: 30000
   # How long running jobs may take after SIGTERM before they are returned, without using an attempt.
   drain_ms: 25000
-  # A job with a subject (header x-gaia-subject) that takes longer causes the event usability.slow. The time counts from the first
+  # A job with a subject (header x-gaia-subject) that takes longer causes the event subject.slow. The time counts from the first
   # claim, or from the due time.
   slow_ms: 10000
   # A job that is older, counted from its first claim, is not retried. This also ends jobs that use no attempts because of
@@ -145,8 +145,8 @@ live:
   # The memory for recent events. Older ones are read from the broker when a client needs them.
   memory_bytes: 4194304
 
-# The pages that gaia web serves (docs/dashboard.md).
-dashboard:
+# The pages that gaia web serves.
+pages:
   # Types and subsystems whose payloads, results and error messages no page shows; all for every type.
   # hidden_types: [api.request.v1, mail]
   # The address of a trace in your tracing tool. TRACE stands for its id.

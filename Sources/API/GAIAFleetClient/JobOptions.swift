@@ -12,7 +12,7 @@ public struct JobOptions: Sendable, Equatable {
     public var backoff: Backoff?
     /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
     public var isUrgent: Bool
-    /// The user, lesson or classroom that the job is for.
+    /// The user or group that the job is for.
     public var subject: String?
     /// The jobs that it waits for, such as `["api/order-17"]`. This needs a running dispatcher.
     public var after: [Upstream]

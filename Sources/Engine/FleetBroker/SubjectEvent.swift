@@ -45,8 +45,7 @@ package struct SubjectEvent: Sendable {
 
     /// - Parameter result: the stored result that the event comes from, if it does. Without one, each call makes a new event.
     package func message(of result: JobResult? = nil) -> AMQPMessage {
-        // Every worker publishes these events. They belong to no feature.
-        let type = "usability.\(kind.rawValue)"
+        let type = "subject.\(kind.rawValue)"
         let body = CloudEvent.document(
             id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: subject,
             time: result?.finishedAt

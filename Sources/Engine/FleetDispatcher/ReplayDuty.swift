@@ -1,8 +1,7 @@
 import FleetModel
 import FleetStore
 
-/// Advances the group replays that operators have started on the dashboard. Their state is in the ledger, so the next leader
-/// continues them.
+/// Advances the group replays that operators have started. Their state is in the ledger, so the next leader continues them.
 struct ReplayDuty: Duty {
     let store: FleetStore
     let wakeUp = AsyncSignal()

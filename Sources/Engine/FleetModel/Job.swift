@@ -11,7 +11,7 @@ public struct Job: Sendable, Equatable {
     public var replyTo: String?
     /// Copied into the result. If nil, the result has the key instead.
     public var correlationID: String?
-    /// The user, lesson or classroom that the job is for. Events name it.
+    /// The user or group that the job is for. Events name it.
     public var subject: String?
     /// The W3C trace context of the caller.
     public var traceparent: String?

@@ -72,7 +72,7 @@ public struct JobContext: Sendable {
     /// The fencing token, which rises with every claim of this job. Pass it to systems that can reject writes with an older
     /// token.
     public let token: Int64
-    /// The user, lesson or classroom that the job is for, if the producer named one.
+    /// The user or group that the job is for, if the producer named one.
     public let subject: String?
     /// The W3C trace context to pass on to services that the handler calls. If the worker sends traces, it names the worker's
     /// span; otherwise it is the producer's.

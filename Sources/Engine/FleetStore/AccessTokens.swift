@@ -8,7 +8,7 @@ package struct AccessToken: Sendable {
     /// The only worker name that can use it; nil for any name.
     package let worker: String?
     package let createdAt: String
-    /// Nil unless it is a token for the dashboard.
+    /// Nil unless it is the token of a person.
     package let role: String?
     /// The services in which it can register instances.
     package let services: [String]
@@ -24,7 +24,7 @@ extension FleetStore {
     /// - Parameter hash: the SHA-256 of the secret. The secret itself never reaches the database or its log.
     /// - Returns: false if the name is taken.
     package func addAccessToken(
-        _ name: String, hash: String, subsystems: [String], worker: String? = nil, role: DashboardUser.Role? = nil,
+        _ name: String, hash: String, subsystems: [String], worker: String? = nil, role: PageUser.Role? = nil,
         services: [String] = []
     ) async throws -> Bool {
         try await !pool.execute(

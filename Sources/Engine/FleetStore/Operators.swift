@@ -1,7 +1,7 @@
 import PostgresClient
 
-/// The access token of a person, for the dashboard.
-package struct DashboardUser: Sendable {
+/// The access token of a person, for the pages of `gaia web`.
+package struct PageUser: Sendable {
     /// Features can add roles.
     package struct Role: Sendable, Hashable {
         /// Can see the fleet, but change nothing.
@@ -24,7 +24,7 @@ package struct DashboardUser: Sendable {
     }
 }
 
-/// Something that an operator did on the dashboard.
+/// Something that an operator did on a page.
 package struct OperatorAction: Sendable {
     package let id: Int64
     package let at, actor, verb, target: String
@@ -34,11 +34,11 @@ package struct OperatorAction: Sendable {
 
 extension FleetStore {
     /// Finds a token by its id or its hash. Tokens of programs are not found.
-    package func dashboardUser(id: Int64? = nil, hash: String? = nil) async throws -> DashboardUser? {
+    package func pageUser(id: Int64? = nil, hash: String? = nil) async throws -> PageUser? {
         let values: [PostgresValue] = [id.map { .int64($0) } ?? .null, hash.map { .text($0) } ?? .null]
         guard let row = try await pool.execute(SQL.tokenPerson, values).first else { return nil }
-        let role = DashboardUser.Role(rawValue: try row.get("role"))
-        return try DashboardUser(id: row.get("id"), name: row.get("name"), role: role, hash: row.get("hash"))
+        let role = PageUser.Role(rawValue: try row.get("role"))
+        return try PageUser(id: row.get("id"), name: row.get("name"), role: role, hash: row.get("hash"))
     }
 
     /// Records an action before it happens, and returns its id.

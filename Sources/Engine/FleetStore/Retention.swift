@@ -31,7 +31,7 @@ extension FleetStore {
         return (Int(try row.get(0, as: Int64.self)), try row.get(1))
     }
 
-    /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of the dashboard.
+    /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
     package func retainRest(_ retention: Retention, term: Int64) async throws -> Int {
         let hours = max(retention.succeededHours, 7 * 24)
         return Int(

@@ -118,7 +118,7 @@ package struct WorkerSettings: SettingGroup {
             "How long running jobs may take after SIGTERM before they are returned, without using an attempt."),
         .duration(
             "worker.slow_ms", \.slow, 1...86_400_000,
-            "A job with a subject (header x-gaia-subject) that takes longer causes the event usability.slow. The time counts from the first "
+            "A job with a subject (header x-gaia-subject) that takes longer causes the event subject.slow. The time counts from the first "
                 + "claim, or from the due time."),
         .duration(
             "worker.retry_age_s", \.retryAgeMax, 1...31_536_000,

@@ -11,7 +11,7 @@ package struct GatewayConfiguration: Sendable {
     /// The bearer token for `/gateway/…` of `gaia web`.
     let webToken: String
     package var jwtSecret: String?
-    /// The ``Feature/gatewayPaths`` of all features.
+    /// The ``BehindGateway/gatewayPaths`` of all features.
     package var featurePaths: [String] = []
     package var traceRatio = 1.0
     package var startWait: Duration = .seconds(60)

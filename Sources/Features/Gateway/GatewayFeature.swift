@@ -8,6 +8,12 @@ import FleetStore
 import FleetWeb
 import ServiceLifecycle
 
+/// A feature that has routes for the clients of a gateway.
+package protocol BehindGateway: Feature {
+    /// For each name, a gateway passes the requests for `/api/NAME/…` on to `/gateway/NAME/…` of `gaia web`.
+    var gatewayPaths: [String] { get }
+}
+
 /// The service registry, and HAProxy in front of services and jobs.
 package struct GatewayFeature: Feature {
     package let name = "gateway"

@@ -21,7 +21,7 @@ package struct LiveFeature: Feature {
     package func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart? {
         let signer = try settings.liveSigner() ?? setup.http.token.signer
         var part = PagePart()
-        part.eventToken = {
+        part.events = PageEvents(module: "/gaia-live.js") {
             signer.token(for: LiveGrant(user: $0, topics: [$1], publish: [], expiresAt: $2))
         }
         return part

@@ -7,10 +7,11 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
+import GatewayFeature
 import PostgresClient
 
 /// What applications remember about their users.
-package struct MemoryFeature: Feature {
+package struct MemoryFeature: Feature, BehindGateway {
     package let name = "memory"
     package let schema: Schema? = .memory
     package let settings: [any SettingGroup.Type] = [MemorySettings.self]

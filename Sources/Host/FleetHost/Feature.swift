@@ -48,8 +48,6 @@ package protocol Feature: Sendable {
     var topology: AMQPTopology { get }
     /// The `HELP` line of each of its metrics, by name.
     var metrics: [String: String] { get }
-    /// For each name, a gateway passes the requests for `/api/NAME/…` on to `/gateway/NAME/…` of `gaia web`.
-    var gatewayPaths: [String] { get }
     /// The problems that `gaia doctor` can find in it. Its ``status(_:)`` reports them as alarms.
     var faults: [Fault] { get }
     /// Roles of people who can open only some of its pages.
@@ -90,7 +88,6 @@ extension Feature {
     package var jobTypes: [JobDefinition] { [] }
     package var topology: AMQPTopology { AMQPTopology() }
     package var metrics: [String: String] { [:] }
-    package var gatewayPaths: [String] { [] }
     package var faults: [Fault] { [] }
     package var roles: [PageRole] { [] }
     package var privateTypes: [String] { [] }

@@ -6,7 +6,7 @@ import FleetPages
 import FleetStore
 import FleetWeb
 
-extension DashboardUser.Role: ExpressibleByArgument {
+extension PageUser.Role: ExpressibleByArgument {
     package static var allValueStrings: [String] {
         ([.viewer, .operator] + Features.ofProgram.all.flatMap(\.roles).map(\.role)).map(\.rawValue)
     }
@@ -49,8 +49,8 @@ struct TokenCommand: AsyncParsableCommand {
             help: ArgumentHelp("A service whose instances it can register; can be repeated.", valueName: "name"),
             transform: serviceName)
         var services: [String] = []
-        @Option(name: .long, help: "Create a token for a person, to sign in to the dashboard.")
-        var role: DashboardUser.Role?
+        @Option(name: .long, help: "Create a token for a person, to sign in to the pages of gaia web.")
+        var role: PageUser.Role?
 
         func validate() throws {
             guard (role != nil) == (subsystems + services).isEmpty, worker == nil || !subsystems.isEmpty else {

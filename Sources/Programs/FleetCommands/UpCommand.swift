@@ -54,7 +54,7 @@ extension FleetConfiguration {
             let urls: [PrintableText] = features.on.flatMap(\.webURLVariables).map {
                 "  export \($0)='http://\(address)'"
             }
-            let page: PrintableText = "The dashboard: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
+            let page: PrintableText = "In a browser: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
             ready.partIsReady(adding: urls + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
         }
         let fleet = DevelopmentFleet(settings: self, token: server.token, monitor: monitor, banner: ready)

@@ -5,7 +5,7 @@ import FleetWeb
 /// One request of a signed-in user.
 package struct PageContext: PageBuilder {
     package let site: Site
-    package let user: DashboardUser
+    package let user: PageUser
     let path: String
     /// The query of a GET request, or the form of a POST request.
     package let fields: [String: String]
@@ -35,7 +35,7 @@ extension PageBuilder {
     private static var eventTokenSeconds: Double { 300 }
 
     package var site: Site { context.site }
-    package var user: DashboardUser { context.user }
+    package var user: PageUser { context.user }
     package var fields: [String: String] { context.fields }
     package var store: FleetStore { FleetStore(pool: site.pool.use()) }
     package var settings: PageSettings {
@@ -62,11 +62,11 @@ extension PageBuilder {
 
     /// The response for a script that wants to follow the events of a topic.
     package func eventToken(for topic: String) throws -> PageResponse {
-        guard let token = site.parts.compactMap(\.eventToken).first else {
+        guard let token = site.events?.token else {
             throw PageError("This fleet has no events for browsers.", status: 404)
         }
         let end = Double(WallClock.milliseconds) / 1_000 + Self.eventTokenSeconds
-        return PageResponse(token("dashboard-\(user.id)", topic, end), type: "text/plain")
+        return PageResponse(token("page-\(user.id)", topic, end), type: "text/plain")
     }
 
     /// A button for an action; nothing for viewers.

@@ -14,12 +14,23 @@ package struct PagePart: Sendable {
     package var remedyLinks: [(command: String, link: HTML)] = []
     /// Describes the feature's own workers in tables of workers; returns nil for others.
     package var workerCells: (@Sendable (PageContext, WorkerRecord, LedgerSnapshot, _ isBrief: Bool) -> WorkerCells?)?
-    /// Creates a token with which the script of a page can follow the events of a topic, until a time in seconds since 1970.
-    package var eventToken: (@Sendable (_ user: String, _ topic: String, _ end: Double) -> String)?
+    package var events: PageEvents?
     /// Runs as long as the pages are served.
     package var background: (@Sendable () async -> Void)?
 
     package init(routes: [PageRoute] = []) { self.routes = routes }
+}
+
+/// What the script of a page needs to follow events.
+package struct PageEvents: Sendable {
+    /// Creates a token for the events of a topic. It is valid until `end`, in seconds since 1970.
+    package typealias Token = @Sendable (_ user: String, _ topic: String, _ end: Double) -> String
+
+    let module: String
+    let token: Token
+
+    /// - Parameter module: the path of a JavaScript module that exports `connect`; see `pages.js`.
+    package init(module: String, token: @escaping Token) { (self.module, self.token) = (module, token) }
 }
 
 /// A path for signed-in users.
@@ -28,7 +39,7 @@ package struct PageRoute: Sendable {
 
     let path: String
     let menu: String?
-    let roles: Set<DashboardUser.Role>
+    let roles: Set<PageUser.Role>
     let get: Handler
     /// Nil for most routes: changes to the fleet are an ``Action``.
     let post: Handler?
@@ -41,7 +52,7 @@ package struct PageRoute: Sendable {
     ///
     /// - Parameter menu: the title of its entry in the menu, if it has one.
     package init(
-        _ path: String, menu: String? = nil, roles: Set<DashboardUser.Role> = [.viewer, .operator],
+        _ path: String, menu: String? = nil, roles: Set<PageUser.Role> = [.viewer, .operator],
         page: @escaping @Sendable (PageContext) async throws -> WebPage
     ) {
         (self.path, self.menu, self.roles, post) = (path, menu, roles, nil)
@@ -52,7 +63,7 @@ package struct PageRoute: Sendable {
 
     /// Any other response.
     package init(
-        _ path: String, roles: Set<DashboardUser.Role> = [.viewer, .operator],
+        _ path: String, roles: Set<PageUser.Role> = [.viewer, .operator],
         get: @escaping Handler = { _ in .redirect(to: "/") }, post: Handler? = nil
     ) {
         (self.path, self.menu, self.roles, self.get, self.post) = (path, nil, roles, get, post)
@@ -61,11 +72,11 @@ package struct PageRoute: Sendable {
 
 /// A role besides viewer and operator. It opens only the routes that name it.
 package struct PageRole: Sendable {
-    package let role: DashboardUser.Role
+    package let role: PageUser.Role
     let startPage: @Sendable (PageContext) async throws -> String
 
     /// - Parameter startPage: returns the address to which `/` leads.
-    package init(_ role: DashboardUser.Role, startPage: @escaping @Sendable (PageContext) async throws -> String) {
+    package init(_ role: PageUser.Role, startPage: @escaping @Sendable (PageContext) async throws -> String) {
         (self.role, self.startPage) = (role, startPage)
     }
 }

@@ -1,6 +1,6 @@
 import FleetModel
 
-/// The settings `dashboard.…`.
+/// The settings `pages.…`.
 package struct PageSettings: SettingGroup {
     package var hiddenTypes: [String] = []
     package var traceURL: String?
@@ -9,11 +9,11 @@ package struct PageSettings: SettingGroup {
 
     package init() {}
 
-    package static let sections = ["dashboard": "The pages that gaia web serves (docs/dashboard.md)."]
+    package static let sections = ["pages": "The pages that gaia web serves."]
 
     package static let settings: [Setting<PageSettings>] = [
         .value(
-            "dashboard.hidden_types", \.hiddenTypes, .list, example: "[api.request.v1, mail]",
+            "pages.hidden_types", \.hiddenTypes, .list, example: "[api.request.v1, mail]",
             "Types and subsystems whose payloads, results and error messages no page shows; all for every type."
         ) { text in
             let names = SettingDescription.parts(of: text)
@@ -21,7 +21,7 @@ package struct PageSettings: SettingGroup {
             return names
         },
         .value(
-            "dashboard.trace_url", \.traceURL, example: "http://localhost:16686/trace/TRACE",
+            "pages.trace_url", \.traceURL, example: "http://localhost:16686/trace/TRACE",
             "The address of a trace in your tracing tool. TRACE stands for its id."
         ) { text -> String? in
             guard text.hasPrefix("http://") || text.hasPrefix("https://"), text.contains("TRACE") else {
@@ -29,9 +29,9 @@ package struct PageSettings: SettingGroup {
             }
             return text
         },
-        .duration("dashboard.session_hours", \.session, 1...720, "How long a browser stays signed in."),
+        .duration("pages.session_hours", \.session, 1...720, "How long a browser stays signed in."),
         .duration(
-            "dashboard.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
+            "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]
 
     /// - Parameter name: a type, or a subsystem if the type is not known.

@@ -13,15 +13,15 @@ final class SignIn: Sendable {
     private static let rememberedMax = 1_000
 
     /// Whoever has `http.token`. Ids in the ledger start at 1.
-    private let owner: DashboardUser
+    private let owner: PageUser
     private let signer: TokenSigner
     private let seconds: Int64
-    private let roles: [DashboardUser.Role]
+    private let roles: [PageUser.Role]
     private let pool: OnDemand<PostgresPool>
-    private let remembered = Mutex<[Int64: DashboardUser]>([:])
+    private let remembered = Mutex<[Int64: PageUser]>([:])
 
-    init(_ token: BearerToken, session: Duration, roles: [DashboardUser.Role], pool: OnDemand<PostgresPool>) {
-        owner = DashboardUser(id: 0, name: "http.token", role: .operator, hash: token.hash)
+    init(_ token: BearerToken, session: Duration, roles: [PageUser.Role], pool: OnDemand<PostgresPool>) {
+        owner = PageUser(id: 0, name: "http.token", role: .operator, hash: token.hash)
         signer = TokenSigner(key: Array(owner.hash.utf8))
         seconds = session.components.seconds
         (self.roles, self.pool) = (roles, pool)
@@ -50,7 +50,7 @@ final class SignIn: Sendable {
     /// Nil unless the request has a valid cookie.
     ///
     /// - Parameter fromMemory: trust the last lookup of the token, because the database does not answer.
-    func user(of request: PageRequest, fromMemory: Bool) async throws -> DashboardUser? {
+    func user(of request: PageRequest, fromMemory: Bool) async throws -> PageUser? {
         let prefix = prefix
         let parts = request.cookies.first { $0.hasPrefix(prefix) }?.dropFirst(prefix.count).split(separator: ".") ?? []
         guard parts.count == 3, let id = Int64(parts[0]), let end = Int64(parts[1]),
@@ -61,13 +61,13 @@ final class SignIn: Sendable {
     }
 
     /// The role of a newer release, or of a feature that is off, gives no access.
-    private func find(id: Int64? = nil, hash: String? = nil) async throws -> DashboardUser? {
-        try await FleetStore(pool: pool.use()).dashboardUser(id: id, hash: hash).flatMap {
+    private func find(id: Int64? = nil, hash: String? = nil) async throws -> PageUser? {
+        try await FleetStore(pool: pool.use()).pageUser(id: id, hash: hash).flatMap {
             roles.contains($0.role) ? $0 : nil
         }
     }
 
-    private func user(_ id: Int64, _ fromMemory: Bool) async throws -> DashboardUser? {
+    private func user(_ id: Int64, _ fromMemory: Bool) async throws -> PageUser? {
         if id == owner.id { return owner }
         if fromMemory, let user = remembered.withLock({ $0[id] }) { return user }
         let user = try await find(id: id)

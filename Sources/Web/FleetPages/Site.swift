@@ -25,6 +25,8 @@ package final class Site: Pages, Service {
     package let settings: PageSettings
     package let pool: OnDemand<PostgresPool>
     package let parts: [PagePart]
+    /// Nil if no feature gives events to pages.
+    package var events: PageEvents? { parts.lazy.compactMap(\.events).first }
     /// In the order of the menu.
     let routes: [PageRoute]
     /// A hash of all assets. It is part of their addresses, so browsers can keep them.
@@ -49,8 +51,8 @@ package final class Site: Pages, Service {
                 PageRoute("/action", post: { try await $0.act() })
             ]
         let own = [
-            "/dashboard.css": Asset(EmbeddedText.dashboard_css, type: "text/css"),
-            "/dashboard.js": Asset(EmbeddedText.dashboard_js, type: "text/javascript"),
+            "/pages.css": Asset(EmbeddedText.pages_css, type: "text/css"),
+            "/pages.js": Asset(EmbeddedText.pages_js, type: "text/javascript"),
             "/icon.svg": Asset(EmbeddedText.icon_svg, type: "image/svg+xml"),
         ]
         assets = parts.reduce(own) { $0.merging($1.assets) { first, _ in first } }
@@ -58,7 +60,7 @@ package final class Site: Pages, Service {
             assets.values.map(\.text).sorted().joined().utf8.reduce(UInt64(0)) { $0 &* 131 &+ UInt64($1) }, radix: 36)
 
         var database = FleetStore.keyed(http.database)
-        database.applicationName = "\(http.name) dashboard"
+        database.applicationName = "\(http.name) pages"
         // The statements have optional filters, so the right index depends on the values.
         database.sessionSettings["plan_cache_mode"] = "force_custom_plan"
         database.poolSize = Self.connections
@@ -77,7 +79,7 @@ package final class Site: Pages, Service {
             group.addTask {
                 await self.pool.run { pool in
                     do { try await pool.run() } catch {
-                        self.logger.error("the dashboard cannot use the database: \(error)")
+                        self.logger.error("the pages cannot use the database: \(error)")
                     }
                 }
             }
@@ -98,7 +100,7 @@ package final class Site: Pages, Service {
     package func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
         -> PageResponse
     {
-        var user: DashboardUser?
+        var user: PageUser?
         do {
             guard needsUser(request.path) else { return try await answerAnybody(request, readForm) }
             let route = routes.first { $0.path == request.path }

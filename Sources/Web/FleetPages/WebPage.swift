@@ -8,7 +8,7 @@ package struct WebPage {
     var refresh: Int
     let age: Double
     let content: HTML
-    /// The name of the assets `/NAME.css` and `/NAME.js` that it needs. The script exports `start`; see `dashboard.js`.
+    /// The name of the assets `/NAME.css` and `/NAME.js` that it needs. The script exports `start`; see `pages.js`.
     package var script: String?
     /// The result of the form that led here.
     package var outcome: (text: String, tone: Tone)?
@@ -21,14 +21,14 @@ package struct WebPage {
         (self.title, self.menu, self.refresh, self.age, self.content) = (title, menu, refresh, age, content)
     }
 
-    func response(_ site: Site, for user: DashboardUser?, status: Int = 200) -> PageResponse {
+    func response(_ site: Site, for user: PageUser?, status: Int = 200) -> PageResponse {
         let html: HTML = """
             <!doctype html><html lang='en'><head><meta charset='utf-8'><meta name='viewport' content='width=device-width'>
             <title>\(title) · GAIA Fleet</title><link rel='icon' href='/icon.svg?v=\(site.version)'>
-            <link rel='stylesheet' href='/dashboard.css?v=\(site.version)'>
+            <link rel='stylesheet' href='/pages.css?v=\(site.version)'>
             \(with: script, { "<link id='extension' rel='stylesheet' href='/\($0).css?v=\(site.version)'>" })
-            <script type='module' src='/dashboard.js?v=\(site.version)'></script></head>
-            <body>\(with: user, { header(site, $0) })
+            <script type='module' src='/pages.js?v=\(site.version)'></script></head>
+            <body data-events='\(site.events?.module ?? "")'>\(with: user, { header(site, $0) })
             \(with: outcome, { "<div id='outcome' role='status'>\(HTML.notice($0.tone, "\($0.text, max: 500)"))</div>" })
             <main id='main' data-refresh='\(refresh)' data-age='\(Format.tenths(age))'>\(content)</main>
             \(with: user, Self.footer)<dialog aria-label='Action'></dialog></body></html>
@@ -37,7 +37,7 @@ package struct WebPage {
     }
 
     /// The keys 1, 2, 3 … open the entries of the menu.
-    private func header(_ site: Site, _ user: DashboardUser) -> HTML {
+    private func header(_ site: Site, _ user: PageUser) -> HTML {
         let routes = site.routes.filter { $0.roles.contains(user.role) }
         let entries = routes.compactMap { route in route.menu.map { (route.path, $0) } }
         return """
@@ -49,7 +49,7 @@ package struct WebPage {
             """
     }
 
-    private static func footer(_ user: DashboardUser) -> HTML {
+    private static func footer(_ user: PageUser) -> HTML {
         """
         <footer><p class='keys'\(if: ![.viewer, .operator].contains(user.role), " hidden")><kbd>/</kbd> find <kbd>1</kbd>–<kbd>9</kbd> pages <kbd>j</kbd> <kbd>k</kbd> rows <kbd>r</kbd> refresh</p>
         <form method='post' action='/sign-out'><span>\(user.name, max: 100) · \(user.role.rawValue)</span><button>Sign out</button></form>

@@ -164,12 +164,12 @@ struct SubjectEventTests {
             try await fleet.addWorker([definition]) { $0.slow = .milliseconds(600) }
             try await fleet.enqueue([try job("slow", subject: "user/2")])
             let letters = try await fleet.mailbox.wait(for: "the last events") { contents in
-                contents.events.count { $0.type?.hasPrefix("gaia.usability.") == true && $0.key == "slow" } >= 2
-            }.events.filter { $0.type?.hasPrefix("gaia.usability.") == true }
+                contents.events.count { $0.type?.hasPrefix("gaia.subject.") == true && $0.key == "slow" } >= 2
+            }.events.filter { $0.type?.hasPrefix("gaia.subject.") == true }
             var told: [String: Set<String>] = [:]
             for letter in letters {
                 told[letter.key ?? "", default: []].insert(
-                    String(letter.type?.dropFirst("gaia.usability.".count) ?? ""))
+                    String(letter.type?.dropFirst("gaia.subject.".count) ?? ""))
                 #expect(letter.delivery.routingKey == letter.type.map { String($0.dropFirst("gaia.".count)) })
             }
             #expect(told["done"] == ["done"])
@@ -177,7 +177,7 @@ struct SubjectEventTests {
             #expect(told["slow"] == ["done", "slow"])
             #expect(told["retried"]?.isSuperset(of: ["retried", "done"]) == true)
             #expect(told["silent"] == nil)
-            let slow = try #require(letters.first { $0.type == "gaia.usability.slow" && $0.key == "slow" })
+            let slow = try #require(letters.first { $0.type == "gaia.subject.slow" && $0.key == "slow" })
             #expect(slow.document["subject"]?.string == "user/2" && slow.document["data"]?["for"]?.string == "user/2")
             #expect((slow.document["data"]?["took_ms"]?.int ?? 0) >= 700)
         }
@@ -196,9 +196,9 @@ struct SubjectEventTests {
                 update gaia.job set created_at = created_at - interval '2 hours';
                 """)
             let letters = try await fleet.mailbox.wait(for: "its event") { contents in
-                contents.events.contains { $0.type == "gaia.usability.done" }
+                contents.events.contains { $0.type == "gaia.subject.done" }
             }.events
-            #expect(!letters.contains { $0.type == "gaia.usability.slow" })
+            #expect(!letters.contains { $0.type == "gaia.subject.slow" })
         }
     }
 }

@@ -90,7 +90,7 @@ struct WorkflowTests {
             if work.text == "fail" { throw JobFailure(.permanent, code: "broken", message: "it broke") }
             return work.text
         }
-        try await HTTPFleet.use(definitions: [deciding], settings: ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]) { web in
+        try await HTTPFleet.use(definitions: [deciding], settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
             let fleet = web.fleet
             let names = (0..<2_000).map { #""test/page-\#($0)""# }.joined(separator: ",")
             _ = try await web.post(workJSON("report", "a", #", "after": ["test/<bad>", \#(names)]"#))

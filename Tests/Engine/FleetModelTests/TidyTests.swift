@@ -24,4 +24,21 @@ struct TidyTests {
             }
         }
     }
+
+    @Test("The engine and the hosts name no feature", arguments: ["Engine", "Web", "Host"])
+    func features(group: String) throws {
+        let words = [
+            "usability", "learner", "teacher", "lesson", "classroom", "gateway", "haproxy", "dashboard", "pull worker",
+            "gaia.offer", "gaia.pull_", "gaia.memory", "memories", "gaia.live", "gaia-live",
+        ]
+        let folder = "\(packageRoot)/Sources/\(group)"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: folder) where path.contains(".") {
+            let text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).lowercased()
+            text.withCString { text in
+                for word in words where strstr(text, word) != nil {
+                    Issue.record("\(group)/\(path) contains '\(word)'. Move that code to the feature.")
+                }
+            }
+        }
+    }
 }

@@ -14,7 +14,7 @@ import WebTestKit
 
 @Suite("The dashboard", .serialized, .timeLimit(.minutes(30)))
 struct DashboardTests {
-    private static let patient = ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]
+    private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
     private static let hostile = "'\"></textarea><script>alert(1)</script><img src=x>\u{202E}שלום"
 
     /// The text of a job decides how it ends.
@@ -32,7 +32,7 @@ struct DashboardTests {
         for key in keys { _ = try await fleet.mailbox.result(of: key) }
     }
 
-    private func token(_ store: FleetStore, _ name: String, _ role: DashboardUser.Role?) async throws -> String {
+    private func token(_ store: FleetStore, _ name: String, _ role: PageUser.Role?) async throws -> String {
         let secret = AccessSecret.random()
         _ = try await store.addAccessToken(name, hash: AccessSecret.hash(secret), subsystems: ["session"], role: role)
         return secret
@@ -41,7 +41,7 @@ struct DashboardTests {
     @Test("An operator uses every page and every action in Chromium")
     func everything() async throws {
         let isFixed = ObservedValue(false)
-        let settings = Self.patient.merging(["GAIA_DASHBOARD_TRACE_URL": "http://traces.test/TRACE"]) { $1 }
+        let settings = Self.patient.merging(["GAIA_PAGES_TRACE_URL": "http://traces.test/TRACE"]) { $1 }
         try await PullFleet.use(settings: settings) { all in
             try await all.fleet.addWorker([Self.definition(isFixed: isFixed), NoopParameters.definition])
             let printed = try await all.gaia("token", "add", "ada", "--role", "operator")
@@ -280,7 +280,7 @@ struct DashboardTests {
         "Only an operator's own forms change something, a cookie works at every gaia web, and hidden types stay hidden")
     func access() async throws {
         let isFixed = ObservedValue(false)
-        let settings = Self.patient.merging(["GAIA_DASHBOARD_HIDDEN_TYPES": "test"]) { $1 }
+        let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }
         try await HTTPFleet.use(servers: 2, definitions: [Self.definition(isFixed: isFixed)], settings: settings) {
             web in
             let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))

@@ -145,7 +145,7 @@ struct RegistryTests {
 
     @Test("Processes of the fleet register, appear on the dashboard, and leave when they stop")
     func processes() async throws {
-        try await HTTPFleet.use(workers: 0, settings: ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]) { web in
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
             let settings = ["GAIA_REGISTRY_ADDRESS": "10.9.8.7", "GAIA_WORKER_SUBSYSTEMS": "gaia"]
             let worker = try await web.programs.serve("worker", "w/ü", settings)
             let dispatcher = try await web.programs.serve("dispatcher", "d")

@@ -79,7 +79,7 @@ struct PullTests {
                 "gaia.job.\($0)"
             }
             _ = try await mailbox.wait(for: "events") {
-                Set($0.events.compactMap(\.type)).isSuperset(of: events + ["gaia.usability.failed"])
+                Set($0.events.compactMap(\.type)).isSuperset(of: events + ["gaia.subject.failed"])
             }
         }
     }

@@ -21,7 +21,7 @@ struct TeacherTests {
         var store: UsabilityStore { UsabilityStore(pool: web.fleet.store.pool) }
 
         static func use(_ body: (School) async throws -> Void) async throws {
-            try await HTTPFleet.use(workers: 0, settings: ["GAIA_DASHBOARD_TIMEOUT_MS": "120000"]) { web in
+            try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
                 let school = School(web: web)
                 try await school.store.setClass("7b", title: hostile, teacher: "kim", escalateAfterSeconds: 3_600)
                 try await school.store.setClass("8a", teacher: "lee", escalateAfterSeconds: 3_600)
@@ -29,14 +29,14 @@ struct TeacherTests {
             }
         }
 
-        func token(_ name: String, _ role: DashboardUser.Role) async throws -> String {
+        func token(_ name: String, _ role: PageUser.Role) async throws -> String {
             let secret = AccessSecret.random()
             _ = try await web.fleet.store.addAccessToken(
                 name, hash: AccessSecret.hash(secret), subsystems: [], role: role)
             return secret
         }
 
-        func client(_ name: String, _ role: DashboardUser.Role) async throws -> FormClient {
+        func client(_ name: String, _ role: PageUser.Role) async throws -> FormClient {
             try await FormClient(http: web.http, site: web.url).signedIn(token(name, role))
         }
 
@@ -109,7 +109,7 @@ struct TeacherTests {
 
     @Test("Without the feature dashboard, the pages of the other features still work")
     func withoutDashboard() async throws {
-        let settings = ["GAIA_FEATURES_OFF": "dashboard", "GAIA_DASHBOARD_TIMEOUT_MS": "120000"]
+        let settings = ["GAIA_FEATURES_OFF": "dashboard", "GAIA_PAGES_TIMEOUT_MS": "120000"]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             let school = School(web: web)
             try await school.store.setClass("7b", teacher: "kim")

@@ -38,7 +38,7 @@ struct EventTests {
             for _ in 1...2 { try await fleet.enqueue(Work(number: -1), key: "invalid") }
             let contents = try await fleet.mailbox.wait(for: "both ends, and both rejections") { contents in
                 Set(contents.results.map(\.id)).count == 2
-                    && ["usability.failed", "job.rejected"].allSatisfy { type in
+                    && ["subject.failed", "job.rejected"].allSatisfy { type in
                         contents.events.count { $0.type == "gaia.\(type)" } == 2
                     }
             }

@@ -21,7 +21,7 @@ select id, name, subsystems, worker_name, created_at, role, services from gaia.a
 delete from gaia.access_token where name = $1;
 
 -- name: tokenPerson
--- A token for the dashboard. $1 id or null, $2 hash or null
+-- The token of a person. $1 id or null, $2 hash or null
 select id, name, role, hash from gaia.access_token where (id = $1::int8 or hash = $2::text) and role is not null;
 
 -- name: actionBegin

@@ -122,16 +122,16 @@ extension DashboardPages {
     private var showsEvents: Bool { site.settings.hiddenTypes.isEmpty }
 
     private var events: HTML {
-        guard showsEvents, site.parts.contains(where: { $0.eventToken != nil }) else { return "" }
+        guard showsEvents, site.events != nil else { return "" }
         return .section(
             "Job events", aside: "<span id='events-state' data-keep></span>",
-            "<ol id='events' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
+            "<ol id='events' data-token='/live-token' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
         )
     }
 
     func liveToken() throws -> PageResponse {
         guard showsEvents else {
-            throw PageError("Events are off, because dashboard.hidden_types is set.", status: 403)
+            throw PageError("Events are off, because pages.hidden_types is set.", status: 403)
         }
         return try eventToken(for: "job.#")
     }

@@ -71,7 +71,7 @@ extension FleetConfiguration {
             throw ConfigurationError(
                 "gateway.jwt_secret_file", "it needs at least 32 characters; try: openssl rand -hex 32")
         }
-        configuration.featurePaths = features.on.flatMap(\.gatewayPaths)
+        configuration.featurePaths = features.on.flatMap { ($0 as? any BehindGateway)?.gatewayPaths ?? [] }
         configuration.traceRatio = traceRatio
         configuration.startWait = shared.startWait
         return configuration

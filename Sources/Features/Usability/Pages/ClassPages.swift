@@ -3,7 +3,7 @@ import FleetStore
 import FleetWeb
 import PostgresClient
 
-extension DashboardUser.Role {
+extension PageUser.Role {
     /// Sees only their own classes, and answers their alerts.
     package static let teacher = Self(rawValue: "teacher")
 }
@@ -21,7 +21,7 @@ struct ClassPages: PageBuilder {
     static let role = PageRole(.teacher) { try await Self(context: $0).startPage() }
 
     static var part: PagePart {
-        let roles: Set<DashboardUser.Role> = [.teacher, .operator]
+        let roles: Set<PageUser.Role> = [.teacher, .operator]
         func route(
             _ path: String, menu: String? = nil, _ build: @escaping @Sendable (ClassPages) async throws -> WebPage
         ) -> PageRoute {

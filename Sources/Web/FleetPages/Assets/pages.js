@@ -7,6 +7,8 @@ const EVENTS_MAX = 6;
 const $ = (selector, root = document) => root.querySelector(selector);
 const element = (name, properties) => Object.assign(document.createElement(name), properties);
 const main = $("main"), dialog = $("dialog"), connection = $("#connection");
+// Empty if the server has no events for pages. Then they only refresh.
+const eventModule = document.body.dataset.events;
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 const mainOf = (html) => $("main", parse(html));
 // On a page with a script of its own: what its `start` returned, and the state of its live connection.
@@ -190,7 +192,7 @@ function eventItem(kind, tone, {job, key, error, message}) {
 }
 
 async function connectLive(tokenAddress, onState) {
-  const {connect} = await import("/gaia-live.js");
+  const {connect} = await import(eventModule);
   return connect({
     async token() {
       const response = await fetch(tokenAddress, {redirect: "error", signal: AbortSignal.timeout(TIMEOUT_MS)});
@@ -202,7 +204,7 @@ async function connectLive(tokenAddress, onState) {
 }
 
 async function followEvents(list) {
-  const live = await connectLive("/live-token", (state) => $("#events-state").textContent = state);
+  const live = await connectLive(list.dataset.token, (state) => $("#events-state").textContent = state);
   // Thousands can arrive each second. Only the last ones are drawn, and not while somebody is about to click.
   let pending = [];
   const tones = {retrying: "warning", indeterminate: "warning", discarded: "bad", rejected: "bad", cancelled: "note"};
@@ -240,7 +242,7 @@ addEventListener("hashchange", () => location.hash.startsWith("#token=") && loca
 if (fragment === "#further" && !$("tbody") && $("[rel=next]")) location.replace($("[rel=next]").href);
 
 if ($("#extension")) {
-  liveState = $("#feed") ? "connecting" : "live";
+  liveState = eventModule && $("#feed") ? "connecting" : "live";
   const onState = (state) => {
     liveState = state;
     showConnection();
@@ -251,7 +253,7 @@ if ($("#extension")) {
   };
   // If this fails, the next refresh reloads the page.
   await import($("#extension").href.replace(".css?", ".js?"))
-    .then(({start}) => extension = start({$, element, refresh, connectLive, onState}), console.warn);
+    .then(({start}) => extension = start({$, element, refresh, connectLive: eventModule ? connectLive : undefined, onState}), console.warn);
 }
 
 if (connection) {
