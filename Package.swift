@@ -129,7 +129,7 @@ let feature: [Target.Dependency] =
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
     features.library("JobsAPIFeature", feature, texts: ["openapi.json"]),
-    features.tests("JobsAPITests", ["JobsAPIFeature", "WebTestKit"]),
+    features.tests("JobsAPITests", ["WebTestKit"]),
 
     features.library(
         "LiveFeature",
@@ -137,7 +137,7 @@ let featureTargets: [Target] = [
             "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
             .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
         ], texts: ["openapi.json", "gaia-live.js"]),
-    features.tests("LiveTests", ["LiveFeature", "WebTestKit"], exclude: ["Resources"]),
+    features.tests("LiveTests", ["WebTestKit"], exclude: ["Resources"]),
 
     features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema", "openapi.json"]),
     features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "WebTestKit"]),
@@ -156,7 +156,7 @@ let featureTargets: [Target] = [
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"]),
-    features.tests("DashboardTests", ["FleetChaos", "DashboardFeature", "WebTestKit"]),
+    features.tests("DashboardTests", ["FleetChaos", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["GatewayFeature", "APISubsystem", "AddressPolicy", metrics],
@@ -209,39 +209,11 @@ let package = Package(
     targets: [
         .plugin(name: "EmbedText", capability: .buildTool(), exclude: ["embed"]),
 
-        // MARK: API: what users import.
-
-        api.library("GAIAFleet", ["GAIAFleetClient", "FleetConfiguration", "FleetWorker"]),
-        api.library(
-            "GAIAFleetMonitoring",
-            [
-                "GAIAFleet", "FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", "FleetWorker",
-                metrics, log, lifecycle,
-            ]),
-        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
-        api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
-        api.library(
-            "GAIAFleetSubsystems",
-            [
-                "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
-                "BrowserSubsystem", "FileSubsystem",
-                "NetworkSubsystem", "ProcessSubsystem", "BrowserPool", "NetworkClient", "RootedFiles",
-            ]),
-
-        api.tests("GAIAFleetTests", ["GAIAFleetSubsystems", "FleetStore", "FleetTestKit", "TestSupport"]),
-        api.tests(
-            "GAIAFleetClientTests",
-            ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
-        api.tests(
-            "GAIAFleetTestingTests",
-            ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
-
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
         drivers.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev"),
         drivers.system("CPostgres", "libpq", "libpq-dev"),
         drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
-        subsystems.system("COpenSSL", "openssl", "libssl-dev"),
         drivers.system("CCrypto", "libcrypto", "libssl-dev"),
         drivers.c("CFiles", links: ["expat"]),
         drivers.c("CLinux"),
@@ -254,14 +226,8 @@ let package = Package(
         drivers.library("PostgresClient", ["CPostgres", "SystemThreads", deque, log]),
         drivers.library("AddressPolicy"),
         drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque]),
-        subsystems.library("NetworkClient", ["COpenSSL", "Digests", "SystemThreads"], isTestable: true),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
         drivers.library("ProcessRunner", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
-        subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
-        subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
-        subsystems.library(
-            "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
-            isTestable: true),
 
         drivers.tests("AddressPolicyTests", ["AddressPolicy"]),
         drivers.tests(
@@ -270,19 +236,9 @@ let package = Package(
         drivers.tests("PostgresClientTests", ["PostgresClient", "FleetStack", "TestSupport", log]),
         drivers.tests(
             "CurlClientTests", ["CurlClient", "AddressPolicy", "FleetStack", "TestSupport"], exclude: ["Resources"]),
-        subsystems.tests(
-            "NetworkClientTests", ["NetworkClient", "FleetModel", "FleetStack", "TestSupport"], exclude: ["Resources"]),
         drivers.tests("RootedFilesTests", ["RootedFiles", "FleetStack"]),
         drivers.tests(
             "ProcessRunnerTests", ["ProcessRunner", "FleetStack", "process-tricks", "process-worker", "TestSupport"]),
-        subsystems.tests("DevToolsTests", ["DevTools", "FleetModel", "TestSupport"]),
-        subsystems.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
-        subsystems.tests(
-            "BrowserPoolTests",
-            [
-                "BrowserPool", "DevTools", "EgressProxy", "AddressPolicy", "FleetStack",
-                "ProcessRunner", "browser-worker", "TestSupport",
-            ]),
 
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
@@ -299,47 +255,27 @@ let package = Package(
             "FleetWorker",
             process + ["FleetCoordination", "FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
         engine.library("FleetDispatcher", process + ["FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
-        web.library(
-            "FleetHTTP",
-            hummingbird + [
-                "FleetObservability", log, lifecycle, .product(name: "HummingbirdCore", package: "hummingbird"),
-                .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-            ]),
-        web.tests("FleetHTTPTests", ["FleetHTTP", "FleetTestKit"]),
-        web.library(
-            "FleetWeb",
-            process + hummingbird + [
-                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
-                "Digests",
-                coreMetrics, tracing,
-            ], texts: ["openapi.json"]),
-        web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
-        web.library(
-            "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
-            texts: ["Assets"]),
         engine.library(
             "FleetConfiguration",
             process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
 
-        web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
         engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
         engine.tests(
             "FleetObservabilityTests",
             ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log], exclude: ["Resources"]),
         engine.tests("FleetBrokerTests", ["WebTestKit", "FleetBroker", "FleetModel", "FleetTestKit", "AMQPClient"]),
         engine.tests(
-            "FleetStoreTests", ["FleetStore", "FleetModel", "FleetTestKit", "PostgresClient", "TestSupport", log]),
+            "FleetStoreTests", ["FleetStore", "FleetModel", "FleetTestKit", "PostgresClient", "TestSupport"]),
         engine.tests(
             "FleetCoordinationTests",
             ["FleetCoordination", "FleetModel", "FleetStore", "FleetTestKit", "PostgresClient", "TestSupport"]),
         engine.tests(
             "FleetWorkerTests",
             [
-                "RawAMQP",
-                "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit", "AMQPClient",
-                "PostgresClient", "TestSupport", coreMetrics, tracing,
+                "RawAMQP", "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit", "AMQPClient",
+                "PostgresClient", "TestSupport", coreMetrics,
             ]),
-        engine.tests("FleetDispatcherTests", ["FleetChaos", "FleetDispatcher", "WebTestKit"]),
+        engine.tests("FleetDispatcherTests", ["FleetChaos", "WebTestKit"]),
         engine.tests(
             "FleetConfigurationTests",
             ["AllFeatures", "FleetHost", "FleetConfiguration", "FleetModel", "FleetStack", "TestSupport"]),
@@ -353,6 +289,13 @@ let package = Package(
 
         // MARK: Subsystems: job types and their handlers. None knows a queue.
 
+        subsystems.system("COpenSSL", "openssl", "libssl-dev"),
+        subsystems.library("NetworkClient", ["COpenSSL", "Digests", "SystemThreads"], isTestable: true),
+        subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
+        subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
+        subsystems.library(
+            "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
+            isTestable: true),
         subsystems.library(
             "APISubsystem",
             ["FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "RootedFiles", metrics, tracing],
@@ -371,6 +314,15 @@ let package = Package(
             ],
             texts: ["Page.js"], isTestable: true),
 
+        subsystems.tests(
+            "NetworkClientTests", ["NetworkClient", "FleetModel", "FleetStack", "TestSupport"], exclude: ["Resources"]),
+        subsystems.tests("DevToolsTests", ["DevTools", "TestSupport"]),
+        subsystems.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
+        subsystems.tests(
+            "BrowserPoolTests",
+            [
+                "BrowserPool", "DevTools", "AddressPolicy", "FleetStack", "browser-worker", "TestSupport",
+            ]),
         subsystems.tests(
             "APISubsystemTests",
             [
@@ -400,8 +352,7 @@ let package = Package(
             "BrowserSubsystemTests",
             [
                 "BrowserSubsystem", "LoadGenerators", "BrowserPool", "DevTools", "AddressPolicy", "FleetModel",
-                "FleetStack",
-                "RootedFiles", "TestSupport", metrics, metricsTestKit,
+                "FleetStack", "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
 
         // MARK: Operations: what the people who run a fleet look at it with.
@@ -425,18 +376,83 @@ let package = Package(
         operations.tests(
             "FleetTracingTests",
             [
-                "WebTestKit",
-                "FleetTracing", "FleetObservability", "FleetTestKit", "TestSupport", tracing, coreMetrics, lifecycle,
-                log,
+                "WebTestKit", "FleetTracing", "FleetObservability", "FleetTestKit", "TestSupport", tracing, coreMetrics,
+                lifecycle, log,
             ]),
         operations.tests(
             "FleetDoctorTests",
             [
                 "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore",
-                "AMQPClient", "PostgresClient", "FleetStack",
-                "FleetTestKit", "FleetWorker", "FleetDispatcher", "TestSupport",
+                "AMQPClient", "PostgresClient", "FleetStack", "FleetTestKit", "FleetWorker", "TestSupport",
             ]),
-        operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore", "FleetBroker"]),
+        operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore"]),
+
+        // MARK: Web: the listener, and the hosts of routes and pages.
+
+        web.library(
+            "FleetHTTP",
+            hummingbird + [
+                "FleetObservability", log, lifecycle, .product(name: "HummingbirdCore", package: "hummingbird"),
+                .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
+            ]),
+        web.library(
+            "FleetWeb",
+            process + hummingbird + [
+                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
+                "Digests", coreMetrics, tracing,
+            ], texts: ["openapi.json"]),
+        web.library(
+            "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
+            texts: ["Assets"]),
+
+        web.tests("FleetHTTPTests", ["FleetTestKit"]),
+        web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
+        web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
+
+        // MARK: API: what users import.
+
+        api.library("GAIAFleet", ["GAIAFleetClient", "FleetConfiguration", "FleetWorker"]),
+        api.library(
+            "GAIAFleetMonitoring",
+            [
+                "GAIAFleet", "FleetConfiguration", "FleetHTTP", "FleetModel", "FleetObservability", metrics, lifecycle,
+            ]),
+        api.library("GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", log, lifecycle]),
+        api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
+        api.library(
+            "GAIAFleetSubsystems",
+            [
+                "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
+                "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
+                "NetworkClient", "RootedFiles",
+            ]),
+
+        api.tests("GAIAFleetTests", ["GAIAFleetSubsystems", "FleetStore", "FleetTestKit", "TestSupport"]),
+        api.tests(
+            "GAIAFleetClientTests",
+            ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
+        api.tests(
+            "GAIAFleetTestingTests",
+            ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
+
+        // MARK: Host: what features plug into.
+
+        host.library(
+            "FleetHost",
+            process + [
+                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
+                "GAIAFleetMonitoring", "FleetObservability", "FleetTracing", "FleetWeb", "FleetProfiler", "FleetWorker",
+                "CLinux", arguments, tracing,
+            ]),
+
+        host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
+
+        // MARK: Features: the list of those in `featureTargets`.
+
+        features.library(
+            "AllFeatures",
+            ["FleetHost", "FleetConfiguration", "GAIAFleetSubsystems"]
+                + featureTargets.filter { $0.name.hasSuffix("Feature") }.map { .target(name: $0.name) }),
 
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
@@ -449,42 +465,21 @@ let package = Package(
             "FleetChaos",
             [
                 "AllFeatures", "FleetHost", "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient",
-                "CurlClient", "FleetStack",
-                "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
+                "CurlClient", "FleetStack", "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
         lab.tests("FleetLabTests", ["FleetLab", "CurlClient", "TestSupport", log, lifecycle]),
         lab.tests("FleetChaosTests", ["FleetChaos", "FleetModel", "FleetStack", "SystemThreads", "TestSupport"]),
 
-        // MARK: Host: what features plug into.
-
-        host.library(
-            "FleetHost",
-            process + [
-                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
-                "GAIAFleetMonitoring", "FleetObservability",
-                "FleetTracing",
-                "FleetWeb", "FleetProfiler", "FleetWorker", "CLinux", arguments, tracing,
-            ]),
-        host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
-        features.library(
-            "AllFeatures",
-            ["FleetHost", "FleetConfiguration", "GAIAFleetSubsystems"]
-                + featureTargets.filter { $0.name.hasSuffix("Feature") }.map { .target(name: $0.name) }),
-
         // MARK: Programs
 
         programs.library(
             "FleetCommands",
             process + [
-                "FleetConfiguration", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetWeb",
-                "FleetObservability", "FleetTracing", "FleetDoctor", "FleetStatus", "FleetPages", "FleetProfiler",
-                "APISubsystem",
-                "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "CurlClient", "NetworkClient", "RootedFiles", "CLinux", arguments, metrics,
-                "GatewayFeature", tracing,
-                "GAIAFleetClient", "GAIAFleetMonitoring", "GAIAFleetSubsystems", "FleetHost",
+                "FleetConfiguration", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetObservability", "FleetDoctor",
+                "FleetStatus", "FleetPages", "FleetProfiler", "ProcessSubsystem", "CurlClient", "CLinux", arguments,
+                metrics, "GAIAFleetClient", "GAIAFleetMonitoring", "FleetHost",
             ]),
         // What is deployed.
         programs.executable(
@@ -493,9 +488,8 @@ let package = Package(
         programs.executable(
             "gaia-lab",
             process + [
-                "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetCoordination", "FleetWorker",
-                "FleetStack", "FleetChaos",
-                "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
+                "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
+                "FleetChaos", "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
             ], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
 
