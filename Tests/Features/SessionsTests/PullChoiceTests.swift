@@ -31,6 +31,20 @@ struct PullChoiceTests {
         }
     }
 
+    @Test("A closed lesson discards a new task, even one with a cancel request, and keeps the tasks that wait")
+    func closedLesson() async throws {
+        try await PullLedger.with { pull in
+            try await pull.offer("waits", lesson: "l")
+            _ = try await pull.store.putLesson("l", isClosed: true)
+            let _: String = try await pull.value("select gaia.cancel('session', 'cancelled', 'not needed')")
+            for key in ["waits", "new", "cancelled"] { try await pull.offer(key, lesson: "l") }
+            let discarded: String = try await pull.value(
+                "select string_agg(key, ' ' order by key) from gaia.job where state = 'discarded'")
+            #expect(discarded == "cancelled new")
+            #expect(try await pull.keys(pull.session("me")) == ["waits"])
+        }
+    }
+
     @Test("A task is reserved for the sessions of its lesson, but only for the affinity wait and while they are ready")
     func reserved() async throws {
         try await PullLedger.with { pull in

@@ -206,7 +206,8 @@ begin
     end if;
     if stored.state = 'running' then
         perform gaia.rescue_job(stored);
-    else
+    -- A trigger on gaia.task can have discarded the job.
+    elsif task is null or (select j.state = 'queued' from gaia.job j where j.subsystem = subsystem and j.key = key) then
         perform gaia.put_offer(subsystem, key);
     end if;
 

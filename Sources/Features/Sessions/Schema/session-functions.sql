@@ -31,15 +31,14 @@ create or replace function gaia.refuse_closed_lesson() returns trigger
 language plpgsql as $$
 begin
     if exists (select from gaia.lesson l where l.name = new.lesson and l.closed)
-        and exists (select from gaia.job j where j.subsystem = new.subsystem and j.key = new.key and j.claimed_at is null)
-        and not exists (select from gaia.offer o where o.subsystem = new.subsystem and o.key = new.key) then
-        perform gaia.discard_queued(new.subsystem, new.key, 'lesson.closed',
+        and exists (select from gaia.job j where j.subsystem = 'session' and j.key = new.key and j.claimed_at is null)
+        and not exists (select from gaia.offer o where o.subsystem = 'session' and o.key = new.key) then
+        perform gaia.discard_queued('session', new.key, 'lesson.closed',
             format('the lesson ''%s'' is closed; ''gaia lesson create'' opens it again', new.lesson));
-        return null;
     end if;
-    return new;
+    return null;
 end $$;
-create or replace trigger offer_lesson before insert on gaia.offer
+create or replace trigger task_lesson after insert or update of lesson on gaia.task
 for each row when (new.lesson is not null) execute function gaia.refuse_closed_lesson();
 
 revoke execute on function gaia.refuse_closed_lesson from public;
