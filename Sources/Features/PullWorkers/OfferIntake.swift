@@ -1,4 +1,5 @@
 import CoreMetrics
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -15,6 +16,7 @@ final class OfferIntake: Sendable {
     private let configuration: HTTPConfiguration
     private let workers: WorkerSettings
     private let types: [PullType]
+    private let idle: Set<String>
     private let store: FleetStore
     private let metrics: (any MetricsFactory)?
     private let logger: Logger
@@ -26,10 +28,10 @@ final class OfferIntake: Sendable {
     private static let interval: Duration = .milliseconds(500)
 
     init(
-        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, types: [PullType], store: FleetStore,
+        _ configuration: HTTPConfiguration, _ workers: WorkerSettings, features: Features, store: FleetStore,
         metrics: (any MetricsFactory)?, logger: Logger
     ) {
-        self.types = types
+        (types, idle) = (features.pullTypes, features.idlePullSubsystems)
         (self.configuration, self.store, self.metrics, self.logger) = (configuration, store, metrics, logger)
         self.workers = workers
     }
@@ -50,7 +52,7 @@ final class OfferIntake: Sendable {
         var failures = 0
         while isRunning {
             do {
-                try await serve(try await store.pullSubsystems().map(\.name))
+                try await serve(try await servedSubsystems())
                 failures = 0
             } catch {
                 guard isRunning else { return }
@@ -60,6 +62,11 @@ final class OfferIntake: Sendable {
                     atMost: RetryLoop(initial: Self.interval, cap: .seconds(10)).pause(afterFailure: failures))
             }
         }
+    }
+
+    /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, any worker would get them, in any order.
+    private func servedSubsystems() async throws -> [String] {
+        try await store.pullSubsystems().map(\.name).filter { !idle.contains($0) }
     }
 
     /// Runs a worker until the subsystems change or this process stops.
@@ -102,7 +109,7 @@ final class OfferIntake: Sendable {
     private func awaitChange(of subsystems: [String]) async {
         while isRunning {
             do {
-                if try await store.pullSubsystems().map(\.name) != subsystems { return }
+                if try await servedSubsystems() != subsystems { return }
             } catch {
                 // Read again in the next round. The pool logs outages.
                 logger.debug("the pull subsystems could not be read: \(error)")

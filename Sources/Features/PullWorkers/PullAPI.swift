@@ -28,7 +28,7 @@ final class PullAPI: WebPart {
         claims = WaitingClaims(
             store: store, affinityWait: settings.affinityWait, limit: configuration.waitsMax, logger: context.logger)
         intake = OfferIntake(
-            configuration, worker, types: context.settings.features.pullTypes, store: store, metrics: context.metrics,
+            configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
             logger: context.logger)
     }
 

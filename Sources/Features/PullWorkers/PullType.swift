@@ -21,6 +21,11 @@ package protocol PullSubsystemFeature: Feature {
 
 extension Features {
     var pullTypes: [PullType] { on.compactMap { ($0 as? any PullSubsystemFeature)?.pullType } }
+
+    /// The pull subsystems of the features that are off. The database still lists them if the feature was on before.
+    var idlePullSubsystems: Set<String> {
+        Set(all.filter { !isOn($0.name) }.compactMap { ($0 as? any PullSubsystemFeature)?.pullType.subsystem })
+    }
 }
 
 extension JobDefinition {

@@ -49,6 +49,9 @@ struct SubsystemCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
+                if loaded.features.idlePullSubsystems.contains(name) {
+                    throw ProcessFailure(.refused, "\(name) belongs to a feature that is off; see features.off")
+                }
                 if loaded.features.subsystems.contains(name),
                     pull != loaded.features.pullTypes.map(\.subsystem).contains(name)
                 {

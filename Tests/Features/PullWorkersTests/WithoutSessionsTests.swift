@@ -3,7 +3,9 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PullWorkersFeature
+import TestSupport
 import Testing
+import WebTestKit
 
 @Suite("Pull workers without the feature sessions", .timeLimit(.minutes(30)))
 struct WithoutSessionsTests {
@@ -26,6 +28,16 @@ struct WithoutSessionsTests {
             #expect(try await store.offer([Ledger.request("k")], by: intake, types: []).map(\.word) == ["parked"])
             let worker = try await pull.session("w") { $0.subsystems = ["test"] }
             #expect(try await pull.settle(pull.claim(worker).head(), by: worker) == .succeeded)
+        }
+    }
+
+    @Test("After sessions are turned off, gaia web takes no tasks from their queue")
+    func turnedOff() async throws {
+        try await PullFleet.use(settings: ["GAIA_FEATURES_OFF": "sessions"]) { pull in
+            #expect(try await pull.store.pullSubsystems().map(\.name) == ["demo", "session"])
+            try await pull.enqueue("k")
+            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            #expect(try await pull.web.count("worker where 'session' = any (subsystems)") == 0)
         }
     }
 }
