@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHTTP
 import FleetObservability
 import FleetStore
+import Glibc
 import Logging
 import ServiceLifecycle
 import Synchronization
