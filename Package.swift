@@ -151,7 +151,7 @@ let featureTargets: [Target] = [
     features.library(
         "GatewayFeature",
         feature + ["JobsAPIFeature", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring", "Spawning"]
-            + ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") },
+            + [.product(name: "NIOPosix", package: "swift-nio")],
         texts: ["openapi.json", "haproxy.cfg", "Queries", "Schema"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 

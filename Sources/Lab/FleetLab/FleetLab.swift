@@ -2,8 +2,8 @@
 // to call, percentiles and plots.
 
 import ArgumentParser
-import FleetCommands
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import Foundation
 

@@ -1,4 +1,4 @@
-import FleetCommands
+import FleetHost
 import FleetModel
 import Foundation
 
