@@ -86,6 +86,11 @@ limits:
   # The largest output of a job.
   output_bytes: 1048576
 
+# What the fleet can do besides running jobs (docs/features.md).
+features:
+  # The features that the fleet does not have. Use the same list for all processes and commands.
+  # off: [one, another]
+
 dispatcher:
   # How often the leader looks for due jobs and dead workers.
   poll_ms: 200
@@ -117,34 +122,6 @@ http:
   # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.
   body_bytes: 4194304
 
-# Workers and AI coding sessions that claim jobs over HTTP (docs/pull-workers.md).
-pull:
-  # How long a pull worker keeps its jobs without a heartbeat. It sends three heartbeats in this time.
-  lease_ms: 30000
-  # How long a task is reserved for the sessions that prefer its lesson.
-  affinity_wait_ms: 5000
-  # For gaia mcp: the address of gaia web.
-  url: http://127.0.0.1:8080
-  # For gaia mcp: an access token from 'gaia token add'.
-  # token: gaia_0123abcd
-  # A file that contains that token.
-  # token_file: /run/secrets/gaia-pull-token
-
-# Events for WebSocket clients and as server-sent events (docs/live.md).
-live:
-  # The key that signs the clients' tokens, at least 32 characters. Without it, http.token is the key.
-  # key: another-long-random-text-of-32-bytes
-  # A file that contains the key.
-  # key_file: /run/secrets/gaia-live-key
-  # The time between heartbeats to a client.
-  heartbeat_ms: 15000
-  # A client is disconnected if it reads nothing, or does not answer a ping, for this long.
-  timeout_ms: 45000
-  # How many clients a process accepts per second. Others are told when to come back.
-  connects_per_s: 2000
-  # The memory for recent events. Older ones are read from the broker when a client needs them.
-  memory_bytes: 4194304
-
 # The pages that gaia web serves.
 pages:
   # Types and subsystems whose payloads, results and error messages no page shows; all for every type.
@@ -155,59 +132,6 @@ pages:
   session_hours: 12
   # The time limit for each database query of a page.
   timeout_ms: 5000
-
-# The service registry (docs/registry.md).
-registry:
-  # The addresses that instances can have. Without it, all private ranges, but not loopback.
-  # allow: [10.1.0.0/16, 127.0.0.1]
-  # The ports that instances can have.
-  ports: 1-65535
-  # The address that this process registers. Without it, the one that it listens on, or the machine's first.
-  # address: 10.1.0.7
-  # The maximum number of instances of all services.
-  instances: 2000
-  # The maximum number of instances of one service.
-  service_instances: 250
-  # How long the service registry keeps a doubtful instance.
-  doubtful_ms: 300000
-
-# The HAProxy that gaia gateway configures (docs/gateway.md).
-gateway:
-  # The address for clients. Without it gaia gateway uses 127.0.0.1:8000, and gaia up a free port.
-  # listen: 127.0.0.1:8000
-  # The address of HAProxy's statistics page, /metrics and /healthz. They are read-only and need no token.
-  # stats_listen: 127.0.0.1:8404
-  # The dashboard's link to the statistics page, if browsers cannot use gateway.stats_listen.
-  # stats_url: http://gateway-1.internal:8404/
-  # A private directory for HAProxy's files, one for each gateway. The default is a temporary directory.
-  # directory: /var/lib/gaia/gateway
-  # The master socket of an HAProxy that you start: haproxy -W -S SOCKET -f DIRECTORY/haproxy.cfg. Without it, gaia gateway starts
-  # HAProxy.
-  # socket: /var/lib/gaia/gateway/master.sock
-  # The maximum number of connections from clients. Each needs two file descriptors.
-  connections: 9500
-  # The largest request body.
-  body_bytes: 4194304
-  # How long the head of a request can take to arrive.
-  request_ms: 10000
-  # How long an instance can be silent, before or during its response.
-  silence_ms: 120000
-  # How long open requests can go on after SIGTERM.
-  drain_ms: 20000
-  # Whether HAProxy writes a line to standard output for each request.
-  access_log: true
-  # A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2.
-  # tls_file: /run/secrets/gateway.pem
-  # A file with the secret for HS256 tokens of users, at least 32 characters.
-  # jwt_secret_file: /run/secrets/gateway-jwt-secret
-  # PEM files with public keys for RS256 tokens.
-  # jwt_rsa_files: [/etc/gaia/rsa.pem]
-  # PEM files with public keys for ES256 tokens.
-  # jwt_ec_files: [/etc/gaia/ec.pem]
-  # What a token must have in its claim 'aud'.
-  jwt_audience: gaia
-  # Requests per second for each user with a token.
-  user_rate: 50
 
 # HTTP calls (docs/jobs/api.md).
 api:
@@ -310,39 +234,6 @@ file:
   # Whether to sync files to the disk before their job succeeds.
   sync: true
 
-# Memories of users (docs/memory.md). Use the same values in all processes.
-memory:
-  # The language for stemming, if a memory names none.
-  language: english
-  # The maximum number of memories of a user.
-  per_user: 100000
-  # The size of each process's cache of vectors. With pgvector there is none.
-  cache_bytes: 67108864
-  # How long a search waits for the embedding of its query. Then it searches only the text.
-  query_ms: 2000
-  # How long the embedding of 32 memories can take.
-  batch_ms: 60000
-  # An OpenAI-compatible service for embeddings. Without it, only text is searched.
-  # url: https://api.openai.com/v1/embeddings
-  # The model that it should use.
-  # model: text-embedding-3-small
-  # The length of that model's vectors.
-  dimensions: 0
-  # The service's API key. It is safer in GAIA_MEMORY_KEY or memory.key_file.
-  # key: a-secret
-  # A file that contains the key.
-  # key_file: /run/secrets/gaia-memory-key
-  # A model to change to. Searches use it as soon as all memories have its vectors.
-  # next_model: text-embedding-3-large
-  # The length of the next model's vectors.
-  next_dimensions: 0
-  # The next model's service. Without it, memory.url and its key are used.
-  # next_url: https://example.org/v1/embeddings
-  # The API key for memory.next_url.
-  # next_key: a-secret
-  # A file that contains that key.
-  # next_key_file: /run/secrets/gaia-memory-next-key
-
 # Names, probes and downloads (docs/jobs/network.md).
 network:
   # Name servers; those of /etc/resolv.conf when not set.
@@ -411,6 +302,120 @@ process:
   user_processes: 1024
   # The priority of programs; 19 is the lowest.
   niceness: 5
+
+# Events for WebSocket clients and as server-sent events (docs/live.md).
+live:
+  # The key that signs the clients' tokens, at least 32 characters. Without it, http.token is the key.
+  # key: another-long-random-text-of-32-bytes
+  # A file that contains the key.
+  # key_file: /run/secrets/gaia-live-key
+  # The time between heartbeats to a client.
+  heartbeat_ms: 15000
+  # A client is disconnected if it reads nothing, or does not answer a ping, for this long.
+  timeout_ms: 45000
+  # How many clients a process accepts per second. Others are told when to come back.
+  connects_per_s: 2000
+  # The memory for recent events. Older ones are read from the broker when a client needs them.
+  memory_bytes: 4194304
+
+# Workers and AI coding sessions that claim jobs over HTTP (docs/pull-workers.md).
+pull:
+  # How long a pull worker keeps its jobs without a heartbeat. It sends three heartbeats in this time.
+  lease_ms: 30000
+  # How long a task is reserved for the sessions that prefer its lesson.
+  affinity_wait_ms: 5000
+  # For gaia mcp: the address of gaia web.
+  url: http://127.0.0.1:8080
+  # For gaia mcp: an access token from 'gaia token add'.
+  # token: gaia_0123abcd
+  # A file that contains that token.
+  # token_file: /run/secrets/gaia-pull-token
+
+# The service registry (docs/registry.md).
+registry:
+  # The addresses that instances can have. Without it, all private ranges, but not loopback.
+  # allow: [10.1.0.0/16, 127.0.0.1]
+  # The ports that instances can have.
+  ports: 1-65535
+  # The address that this process registers. Without it, the one that it listens on, or the machine's first.
+  # address: 10.1.0.7
+  # The maximum number of instances of all services.
+  instances: 2000
+  # The maximum number of instances of one service.
+  service_instances: 250
+  # How long the service registry keeps a doubtful instance.
+  doubtful_ms: 300000
+
+# The HAProxy that gaia gateway configures (docs/gateway.md).
+gateway:
+  # The address for clients. Without it gaia gateway uses 127.0.0.1:8000, and gaia up a free port.
+  # listen: 127.0.0.1:8000
+  # The address of HAProxy's statistics page, /metrics and /healthz. They are read-only and need no token.
+  # stats_listen: 127.0.0.1:8404
+  # The dashboard's link to the statistics page, if browsers cannot use gateway.stats_listen.
+  # stats_url: http://gateway-1.internal:8404/
+  # A private directory for HAProxy's files, one for each gateway. The default is a temporary directory.
+  # directory: /var/lib/gaia/gateway
+  # The master socket of an HAProxy that you start: haproxy -W -S SOCKET -f DIRECTORY/haproxy.cfg. Without it, gaia gateway starts
+  # HAProxy.
+  # socket: /var/lib/gaia/gateway/master.sock
+  # The maximum number of connections from clients. Each needs two file descriptors.
+  connections: 9500
+  # The largest request body.
+  body_bytes: 4194304
+  # How long the head of a request can take to arrive.
+  request_ms: 10000
+  # How long an instance can be silent, before or during its response.
+  silence_ms: 120000
+  # How long open requests can go on after SIGTERM.
+  drain_ms: 20000
+  # Whether HAProxy writes a line to standard output for each request.
+  access_log: true
+  # A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2.
+  # tls_file: /run/secrets/gateway.pem
+  # A file with the secret for HS256 tokens of users, at least 32 characters.
+  # jwt_secret_file: /run/secrets/gateway-jwt-secret
+  # PEM files with public keys for RS256 tokens.
+  # jwt_rsa_files: [/etc/gaia/rsa.pem]
+  # PEM files with public keys for ES256 tokens.
+  # jwt_ec_files: [/etc/gaia/ec.pem]
+  # What a token must have in its claim 'aud'.
+  jwt_audience: gaia
+  # Requests per second for each user with a token.
+  user_rate: 50
+
+# Memories of users (docs/memory.md). Use the same values in all processes.
+memory:
+  # The language for stemming, if a memory names none.
+  language: english
+  # The maximum number of memories of a user.
+  per_user: 100000
+  # The size of each process's cache of vectors. With pgvector there is none.
+  cache_bytes: 67108864
+  # How long a search waits for the embedding of its query. Then it searches only the text.
+  query_ms: 2000
+  # How long the embedding of 32 memories can take.
+  batch_ms: 60000
+  # An OpenAI-compatible service for embeddings. Without it, only text is searched.
+  # url: https://api.openai.com/v1/embeddings
+  # The model that it should use.
+  # model: text-embedding-3-small
+  # The length of that model's vectors.
+  dimensions: 0
+  # The service's API key. It is safer in GAIA_MEMORY_KEY or memory.key_file.
+  # key: a-secret
+  # A file that contains the key.
+  # key_file: /run/secrets/gaia-memory-key
+  # A model to change to. Searches use it as soon as all memories have its vectors.
+  # next_model: text-embedding-3-large
+  # The length of the next model's vectors.
+  next_dimensions: 0
+  # The next model's service. Without it, memory.url and its key are used.
+  # next_url: https://example.org/v1/embeddings
+  # The API key for memory.next_url.
+  # next_key: a-secret
+  # A file that contains that key.
+  # next_key_file: /run/secrets/gaia-memory-next-key
 
 # Data about learners. Use the same values for all workers.
 usability:
