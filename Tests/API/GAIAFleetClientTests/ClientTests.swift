@@ -1,9 +1,9 @@
 import AMQPClient
 import FleetBroker
 import FleetChaos
-import GAIAFleetClient
 import FleetModel
 import FleetTestKit
+import GAIAFleetClient
 import TestSupport
 import Testing
 

@@ -1,6 +1,6 @@
-import GAIAFleetClient
 import FleetModel
 import FleetTestKit
+import GAIAFleetClient
 import GAIAFleetTesting
 import TestSupport
 import Testing

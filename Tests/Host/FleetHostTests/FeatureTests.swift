@@ -64,7 +64,9 @@ struct FeatureTests {
             var unknownPaths: [String] = []
             try await bare.serving { programs, url in
                 _ = try await programs.serve("worker", "worker", ["GAIA_WORKER_SUBSYSTEMS": "gaia"])
-                #expect(try await bare.run("enqueue", "--type", "gaia.noop.v1", "--key", "a", "--wait").contains("succeeded"))
+                #expect(
+                    try await bare.run("enqueue", "--type", "gaia.noop.v1", "--key", "a", "--wait").contains(
+                        "succeeded"))
                 try await bare.run("job", "explain", "gaia/a")
                 try await bare.run("status")
                 try await bare.run("top", "--once")
@@ -80,10 +82,13 @@ struct FeatureTests {
             let engine = Features([], subsystems: Features.standard.factories.filter { !Self.isOfFeature($0.name) })
             #expect(queues == Set(engine.topology(subsystems: engine.subsystems).queues.map(\.name)))
 
-            for command in Self.all.flatMap(\.commands) where command.configuration.subcommands.contains(where: { $0._commandName == "list" }) {
-                let run = try await Program.run(try Program.gaia, [command._commandName, "list"], environment: bare.environment)
+            for command in Self.all.flatMap(\.commands)
+            where command.configuration.subcommands.contains(where: { $0._commandName == "list" }) {
+                let run = try await Program.run(
+                    try Program.gaia, [command._commandName, "list"], environment: bare.environment)
                 // Some need more arguments, and fail before they read the settings.
-                #expect(run.status == .exited(64) || run.output.contains("this command needs the feature"), "\(run.output)")
+                #expect(
+                    run.status == .exited(64) || run.output.contains("this command needs the feature"), "\(run.output)")
             }
 
             let applied = try await whole.run("migrate")

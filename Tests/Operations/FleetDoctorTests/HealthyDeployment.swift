@@ -1,7 +1,7 @@
-import AllFeatures
-import FleetHost
 import AMQPClient
+import AllFeatures
 import FleetBroker
+import FleetHost
 import FleetModel
 import FleetStack
 import FleetStatus

@@ -1,6 +1,6 @@
+import AMQPClient
 import AllFeatures
 import FleetHost
-import AMQPClient
 import FleetStack
 import FleetStatus
 import FleetTestKit
