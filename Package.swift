@@ -468,6 +468,14 @@ let package = Package(
                 "CurlClient", "FleetStack", "FleetWeb", "PullWorkersFeature", "SessionsFeature", log,
             ] + hummingbird + webSockets, texts: ["audit.sql"], isTestable: true),
 
+        // Demo, fault injection and private servers.
+        lab.executable(
+            "gaia-lab",
+            process + [
+                "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
+                "FleetChaos", "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
+            ], linkerSettings: deployed),
+
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),
         lab.tests("FleetLabTests", ["FleetLab", "CurlClient", "TestSupport", log, lifecycle]),
         lab.tests("FleetChaosTests", ["FleetChaos", "FleetModel", "FleetStack", "SystemThreads", "TestSupport"]),
@@ -484,13 +492,6 @@ let package = Package(
         // What is deployed.
         programs.executable(
             "gaia", ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", arguments], linkerSettings: deployed),
-        // Demo, fault injection and private servers.
-        programs.executable(
-            "gaia-lab",
-            process + [
-                "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
-                "FleetChaos", "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
-            ], linkerSettings: deployed),
         usersService("example-service", at: "Sources/Programs/ExampleService"),
 
         // The programs from outside, with real servers.

@@ -58,7 +58,7 @@ struct SubsystemCommand: AsyncParsableCommand {
                     throw ProcessFailure(
                         .refused, "\(name) is built into gaia, and only \(pull ? "Swift" : "pull") workers serve it")
                 }
-                try await loaded.withCurrentStore("gaia subsystem") { store in
+                try await loaded.withMigratedStore("gaia subsystem") { store in
                     guard pull else { return try await store.serveByPush(name) }
                     try await store.serveByPull(
                         name, attemptsMax: attempts, claimLimit: claimLimit.map { .seconds($0) },
@@ -82,7 +82,7 @@ struct SubsystemCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let (known, pulled) = try await settings.load().withCurrentStore("gaia subsystem") {
+                let (known, pulled) = try await settings.load().withMigratedStore("gaia subsystem") {
                     (try await $0.knownTypes().subsystems, try await $0.pullSubsystems())
                 }
                 let rows = known.union(pulled.map(\.name)).sorted().map { name -> [String] in

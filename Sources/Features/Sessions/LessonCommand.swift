@@ -42,7 +42,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let isClosed = try await settings.load().withCurrentStore("gaia lesson") {
+                let isClosed = try await settings.load().withMigratedStore("gaia lesson") {
                     try await $0.putLesson(name, title: title)
                 }
                 Terminal.print(
@@ -62,7 +62,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withCurrentStore("gaia lesson") { store in
+                try await settings.load().withMigratedStore("gaia lesson") { store in
                     _ = try await find(name, store)
                     try await store.putLesson(name, isClosed: false)
                 }
@@ -80,7 +80,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let lessons = try await settings.load().withCurrentStore("gaia lesson") { try await $0.lessons() }
+                let lessons = try await settings.load().withMigratedStore("gaia lesson") { try await $0.lessons() }
                 Terminal.print(
                     json ? try Terminal.json(lessons) : lessons.isEmpty ? "there are no lessons" : table(lessons))
             }
@@ -107,7 +107,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let view = try await settings.load().withCurrentStore("gaia lesson") {
+                let view = try await settings.load().withMigratedStore("gaia lesson") {
                     View(lesson: try await find(name, $0), tasks: try await $0.tasks(ofLesson: name, atMost: pageSize))
                 }
                 if json { return Terminal.print(try Terminal.json(view)) }
@@ -134,7 +134,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withCurrentStore("gaia lesson") { store in
+                try await settings.load().withMigratedStore("gaia lesson") { store in
                     _ = try await find(name, store)
                     try await store.putLesson(name, isClosed: true)
                     Terminal.print("the lesson \(name) is closed")

@@ -24,7 +24,7 @@ struct SessionCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let sessions = try await settings.load().withCurrentStore("gaia session") { try await $0.sessions() }
+                let sessions = try await settings.load().withMigratedStore("gaia session") { try await $0.sessions() }
                 if json { return Terminal.print(try Terminal.json(sessions)) }
                 if sessions.isEmpty { return Terminal.print("no session is registered") }
                 let rows = sessions.map { session -> [String] in
@@ -51,7 +51,7 @@ struct SessionCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let found = try await settings.load().withCurrentStore("gaia session") {
+                let found = try await settings.load().withMigratedStore("gaia session") {
                     try await $0.sessions(named: name)
                 }
                 guard let session = found.first else { throw missing(name) }
@@ -70,7 +70,7 @@ struct SessionCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                guard try await settings.load().withCurrentStore("gaia session", { try await $0.drain(session: name) })
+                guard try await settings.load().withMigratedStore("gaia session", { try await $0.drain(session: name) })
                 else {
                     throw missing(name)
                 }
@@ -90,7 +90,7 @@ struct SessionCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withCurrentStore("gaia session") { store in
+                try await settings.load().withMigratedStore("gaia session") { store in
                     if try await store.answer(session: name, with: text) { return }
                     if try await store.sessions(named: name).isEmpty { throw missing(name) }
                     throw ProcessFailure(.refused, "\(name) has not asked anything")

@@ -18,11 +18,11 @@ import ServiceLifecycle
 ///               ┌─ schema, topology ──▶ gaia migrate, gaia topology
 ///               ├─ subsystems ────────▶ gaia worker
 ///  Feature ─────┼─ duties ────────────▶ gaia dispatcher
-///               ├─ routes, pages ─────▶ gaia web
+///               ├─ web, pages ────────▶ gaia web
 ///               └─ commands, settings ▶ gaia
 /// ```
 ///
-/// The other files are for writing commands: ``SettingsOptions``, ``report(_:)``, ``Terminal`` and `withStore`.
+/// To write a command, use ``SettingsOptions``, ``report(_:)``, ``Terminal`` and `withStore`.
 ///
 /// A feature implements only the requirements that it needs.
 package protocol Feature: Sendable {

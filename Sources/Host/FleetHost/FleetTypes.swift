@@ -12,34 +12,36 @@ package struct FleetTypes: Sendable {
     /// Whether the types in the ledger are included.
     package let isComplete: Bool
     /// Why the configured ledger could not be read.
-    private let gap: LedgerUnavailable?
+    private let ledgerError: LedgerUnavailable?
 
     package var subsystems: [String] { known.subsystems.sorted() }
 
     /// - Parameter name: the connection's name in `pg_stat_activity`.
     package init(_ configuration: FleetConfiguration, _ name: String) async throws {
         let own = try await configuration.features.definitions().map(JobTypeRecord.init)
-        var (registered, remembered, gap) = ([JobTypeRecord](), KnownTypes(), LedgerUnavailable?.none)
+        var (registered, remembered, ledgerError) = ([JobTypeRecord](), KnownTypes(), LedgerUnavailable?.none)
         if configuration.databaseURL != nil {
             do {
                 (registered, remembered) = try await configuration.askLedger(name) { store in
                     (try await store.jobTypes(), try await store.knownTypes())
                 }
             } catch {
-                gap = error
+                ledgerError = error
             }
         }
         let names = Set(registered.map(\.type))
         types = (registered + own.filter { !names.contains($0.type) }).sorted { $0.type.name < $1.type.name }
         known = KnownTypes(
             subsystems: remembered.subsystems.union(configuration.features.subsystems), types: types.map(\.type.name))
-        isComplete = configuration.databaseURL != nil && gap == nil
-        self.gap = gap
+        isComplete = configuration.databaseURL != nil && ledgerError == nil
+        self.ledgerError = ledgerError
     }
 
     /// Prints a warning to standard error if types of other services are missing.
     package func warn() {
-        if let gap { Terminal.error("gaia: types and subsystems of other services are missing here: \(gap)") }
+        if let ledgerError {
+            Terminal.error("gaia: types and subsystems of other services are missing here: \(ledgerError)")
+        }
     }
 }
 
@@ -66,8 +68,8 @@ extension FleetConfiguration {
                 }
                 return try await question(store)
             }
-        } catch let gap as LedgerUnavailable {
-            throw gap
+        } catch let ledgerError as LedgerUnavailable {
+            throw ledgerError
         } catch {
             throw LedgerUnavailable(description: "\(ProcessFailure(error))")
         }

@@ -13,7 +13,7 @@ extension FleetStore {
 
 extension FleetConfiguration {
     /// Like ``withStore(_:connections:statementTimeout:_:)``, but checks the schema first.
-    package func withCurrentStore<Value: Sendable>(
+    package func withMigratedStore<Value: Sendable>(
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value
     ) async throws -> Value {
         try await withStore(applicationName) { store in

@@ -50,7 +50,7 @@ struct CronCommand: AsyncParsableCommand {
             try await report {
                 let loaded = try settings.load()
                 let schedule = try checked(payloadBytesMax: loaded.shared.payloadBytesMax)
-                let answer = try await loaded.withCurrentStore("gaia cron put") { store in
+                let answer = try await loaded.withMigratedStore("gaia cron put") { store in
                     if let refusal = try await store.knownTypes().refusal(of: schedule.job.type) {
                         throw ProcessFailure(.usage, "--type: \(refusal)")
                     }
@@ -131,7 +131,7 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let records = try await settings.load().withCurrentStore("gaia cron list") { try await $0.schedules() }
+                let records = try await settings.load().withMigratedStore("gaia cron list") { try await $0.schedules() }
                 if json { return Terminal.print(try Terminal.json(records.map { View($0) })) }
                 let rows = records.map { record -> [String] in
                     [
@@ -165,7 +165,7 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let (record, ticks) = try await settings.load().withCurrentStore("gaia cron show") { store in
+                let (record, ticks) = try await settings.load().withMigratedStore("gaia cron show") { store in
                     guard let record = try await store.schedule(named: name) else { throw CronCommand.notFound(name) }
                     return (record, try await store.skippedTicks(of: name))
                 }
@@ -210,7 +210,7 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let answer = try await settings.load().withCurrentStore("gaia cron run") {
+                let answer = try await settings.load().withMigratedStore("gaia cron run") {
                     try await $0.runSchedule(name, id: id ?? UUID().uuidString.lowercased(), ignoresOverlap: force)
                 }
                 guard let answer else { throw CronCommand.notFound(name) }
@@ -269,7 +269,7 @@ struct CronCommand: AsyncParsableCommand {
         _ change: @escaping @Sendable (FleetStore, String) async throws -> Bool
     ) async throws {
         try await report {
-            guard try await settings.load().withCurrentStore("gaia cron", { try await change($0, name) }) else {
+            guard try await settings.load().withMigratedStore("gaia cron", { try await change($0, name) }) else {
                 throw notFound(name)
             }
             Terminal.print("\(name): \(word)")

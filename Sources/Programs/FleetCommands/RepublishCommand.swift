@@ -36,7 +36,7 @@ extension JobCommand {
         func run() async throws {
             try await report {
                 let settings = try settings.load()
-                try await settings.withCurrentStore("gaia job republish") { [key, subsystem, timeout] store in
+                try await settings.withMigratedStore("gaia job republish") { [key, subsystem, timeout] store in
                     var isComplete = true
                     if let key {
                         try await Self.republish(key, subsystem, store)

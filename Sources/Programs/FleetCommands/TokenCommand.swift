@@ -63,7 +63,7 @@ struct TokenCommand: AsyncParsableCommand {
             try await report {
                 let secret = AccessSecret.random()
                 let loaded = try settings.load()
-                try await loaded.withCurrentStore("gaia token") { store in
+                try await loaded.withMigratedStore("gaia token") { store in
                     for subsystem in subsystems { try await Self.check(subsystem, loaded.features, store) }
                     let hash = AccessSecret.hash(secret)
                     if try await store.addAccessToken(
@@ -92,7 +92,7 @@ struct TokenCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let tokens = try await settings.load().withCurrentStore("gaia token") { try await $0.accessTokens() }
+                let tokens = try await settings.load().withMigratedStore("gaia token") { try await $0.accessTokens() }
                 if tokens.isEmpty { return Terminal.print("there are no access tokens") }
                 Terminal.print(
                     Terminal.table(
@@ -121,7 +121,7 @@ struct TokenCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                guard try await settings.load().withCurrentStore("gaia token", { try await $0.removeAccessToken(name) })
+                guard try await settings.load().withMigratedStore("gaia token", { try await $0.removeAccessToken(name) })
                 else {
                     throw ProcessFailure(.notFound, "there is no token '\(name)'; to see all: gaia token list")
                 }

@@ -27,6 +27,17 @@ package struct HTTPCall: Sendable {
         return target.segments[index]
     }
 
+    /// The members of the body, which must be a JSON object. If you read one that has the wrong type, the answer is 422.
+    ///
+    /// - Parameters:
+    ///   - what: what the body describes, for error messages, such as "a note".
+    ///   - known: the members that it can have.
+    package func fields(of what: String, known: [String]) throws -> DocumentFields {
+        let json: RawJSON
+        do { json = try RawJSON(body) } catch { throw Problem.badRequest(error.description) }
+        return try DocumentFields(json, of: what, known: known)
+    }
+
     /// The client for which a proxy sends this request. Trust it only as far as the credential of the request.
     package func principal() throws(Problem) -> String {
         let principals = headers[values: .principal]

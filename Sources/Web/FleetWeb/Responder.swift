@@ -210,10 +210,12 @@ final class Responder: HTTPResponder {
             return try await body()
         } catch let problem as Problem {
             throw problem
+        } catch let error as InvalidJobDocument {
+            throw Problem(.unprocessableContent, error.description)
         } catch let error as PostgresError where error.isOutage {
             if outageLines.allows() { logger.warning("an HTTP request failed: \(error)") }
             let cause =
-                DatabaseFault.isLock(error) ? "another transaction has locked the job" : "the database is unreachable"
+                DatabaseFault.isLock(error) ? "another transaction has locked the data" : "the database is unreachable"
             throw Problem.unavailable("\(cause); you can safely send the same request again")
         } catch {
             // A bug, or a newer release has changed the ledger. The client cannot fix it.
@@ -225,14 +227,15 @@ final class Responder: HTTPResponder {
     private func read(_ body: RequestBody, of call: HTTPCall, _ route: Route, _ group: RouteGroup) async throws
         -> [UInt8]
     {
-        let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send fewer jobs at a time")
+        let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send less at a time")
         let rule = route.bodyLimit ?? group.bodyLimit ?? (call.method == .post ? usual : .small())
         let limit = rule.bytes
         let tooLarge = Problem.tooLarge("a request can have at most \(limit) bytes\(rule.advice)")
         let declared = call.headers[.contentLength].flatMap { Int($0) }
         guard declared ?? 0 <= limit else { throw tooLarge }
         // Large requests that stall must not hold up heartbeats. `http.connections` bounds the small ones.
-        let isSmall = (call.accessToken != nil || group.hasHeartbeats) && declared ?? limit <= BodyLimit.small().bytes
+        let isSmall =
+            (call.accessToken != nil || group.alwaysReadsSmallBodies) && declared ?? limit <= BodyLimit.small().bytes
         let share = isSmall ? 0 : declared ?? limit
         try budget.take(share)
         defer { budget.giveBack(share) }

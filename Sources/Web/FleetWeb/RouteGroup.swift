@@ -25,7 +25,7 @@ package enum Credential: Sendable {
 package struct RouteGroup: Sendable {
     let prefix: String
     let credential: Credential
-    let isCrossOrigin, keepsConnections, hasHeartbeats: Bool
+    let isCrossOrigin, keepsConnections, alwaysReadsSmallBodies: Bool
     let bodyLimit: BodyLimit?
     let notFound: @Sendable ([String]) -> String?
     let routes: [Route]
@@ -34,20 +34,22 @@ package struct RouteGroup: Sendable {
     ///   - isCrossOrigin: whether web pages of other origins can use it (CORS).
     ///   - keepsConnections: whether a connection stays open after a request with `wait`. Such a request then does not notice
     ///     that its client disconnects.
-    ///   - hasHeartbeats: whether small bodies are read even if large ones use all memory. That is always so with an access token.
+    ///   - alwaysReadsSmallBodies: whether small bodies are read even if large ones use all memory. That is always so with an access token.
     ///   - notFound: what to tell a client about a path that does not exist. It gets the segments after the prefix.
     package init(
         _ prefix: String, credential: Credential, isCrossOrigin: Bool = false, keepsConnections: Bool = false,
-        hasHeartbeats: Bool = false, bodyLimit: BodyLimit? = nil,
+        alwaysReadsSmallBodies: Bool = false, bodyLimit: BodyLimit? = nil,
         notFound: @escaping @Sendable ([String]) -> String? = { _ in nil }, _ routes: [Route]
     ) {
         (self.prefix, self.credential, self.routes) = (prefix, credential, routes)
         (self.isCrossOrigin, self.keepsConnections) = (isCrossOrigin, keepsConnections)
-        (self.hasHeartbeats, self.bodyLimit, self.notFound) = (hasHeartbeats, bodyLimit, notFound)
+        (self.alwaysReadsSmallBodies, self.bodyLimit, self.notFound) = (alwaysReadsSmallBodies, bodyLimit, notFound)
     }
 }
 
 /// One method on one path. The body of POST, PUT and PATCH must be JSON.
+///
+/// A route must be safe to repeat: after an outage, the host tells the client to send its request again.
 package struct Route: Sendable {
     let methods: [HTTPRequest.Method]
     let path: String

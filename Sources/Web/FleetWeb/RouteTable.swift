@@ -19,7 +19,7 @@ final class RouteTable: Sendable {
     private let router: RouterResponder<BasicRequestContext>
     /// By path and method.
     private let matches: [String: [HTTPRequest.Method: Match]]
-    /// The longest prefix first. A client without a credential must not learn which paths exist, so none is for anyone.
+    /// The longest prefix first. A client without a credential must not learn which paths exist, so groups that need none are left out.
     private let guarded: [(prefix: [String], group: RouteGroup)]
 
     /// For the paths of no group.

@@ -17,6 +17,7 @@ package protocol WebPart: Sendable {
     var routes: [RouteGroup] { get }
     /// Its members of `/openapi.json`, as JSON text. They are merged with those of the other parts.
     var openAPI: String? { get }
+    /// The host sets this. Features add their pages with `Feature.pages`.
     var pages: (any Pages)? { get }
     /// Takes connections for another protocol, such as WebSockets. Only one part can do that.
     var upgrade: Listener.Upgrade? { get }

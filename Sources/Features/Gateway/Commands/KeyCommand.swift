@@ -34,7 +34,7 @@ struct KeyCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let key = AccessSecret.random(prefix: APIKey.prefix)
-                _ = try await settings.load().withCurrentStore("gaia key") {
+                _ = try await settings.load().withMigratedStore("gaia key") {
                     try await $0.putKey(
                         hash: AccessSecret.hash(key), principal: principal, ratePerSecond: rate, quotaPerDay: quota)
                 }
@@ -50,7 +50,7 @@ struct KeyCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let keys = try await settings.load().withCurrentStore("gaia key") { try await $0.gatewayState().keys }
+                let keys = try await settings.load().withMigratedStore("gaia key") { try await $0.gatewayState().keys }
                 if keys.isEmpty { return Terminal.print("there are no API keys; add one with: gaia key add") }
                 let rows = keys.map { key -> [String] in
                     let (rate, quota) = (key.ratePerSecond.map { "\($0)/s" }, key.quotaPerDay.map { "\($0)/day" })
@@ -70,7 +70,7 @@ struct KeyCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                guard try await settings.load().withCurrentStore("gaia key", { try await $0.removeKey(id: id) }) else {
+                guard try await settings.load().withMigratedStore("gaia key", { try await $0.removeKey(id: id) }) else {
                     throw ProcessFailure(.notFound, "there is no key \(id); to see all: gaia key list")
                 }
                 Terminal.print("the key \(String(id)) was removed")

@@ -75,7 +75,7 @@ struct RouteCommand: AsyncParsableCommand {
                 host: match.host, prefix: match.prefix, target: target, wait: .seconds(wait), isPublic: isPublic,
                 stripsPrefix: stripPrefix, healthPath: healthPath)
             try await report {
-                try await settings.load().withCurrentStore("gaia route") { try await $0.putRoute(route) }
+                try await settings.load().withMigratedStore("gaia route") { try await $0.putRoute(route) }
                 Terminal.print("\(match.text) goes to \(route.targetText)")
             }
         }
@@ -88,7 +88,7 @@ struct RouteCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let routes = try await settings.load().withCurrentStore("gaia route") {
+                let routes = try await settings.load().withMigratedStore("gaia route") {
                     try await $0.gatewayState().routes
                 }
                 if routes.isEmpty { return Terminal.print("there are no routes; add one with: gaia route add") }
@@ -106,7 +106,7 @@ struct RouteCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let isRemoved = try await settings.load().withCurrentStore("gaia route") {
+                let isRemoved = try await settings.load().withMigratedStore("gaia route") {
                     try await $0.removeRoute(host: match.host, prefix: match.prefix)
                 }
                 guard isRemoved else {

@@ -17,7 +17,7 @@ struct ServiceCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let services = try await settings.load().withCurrentStore("gaia service") { try await $0.services() }
+                let services = try await settings.load().withMigratedStore("gaia service") { try await $0.services() }
                 if services.isEmpty { return Terminal.print("no service is registered") }
                 let rows = services.flatMap { service in
                     service.instances.map { instance -> [String] in

@@ -49,7 +49,7 @@ final class RegistryAPI: Sendable {
 
     var routes: RouteGroup {
         RouteGroup(
-            "/v1/services", credential: .either, hasHeartbeats: true,
+            "/v1/services", credential: .either, alwaysReadsSmallBodies: true,
             [
                 Route(.get, query: ["wait"]) { try await self.show(nil, $0) },
                 Route(.get, "{service}", query: ["wait"]) { try await self.show(Self.service($0), $0) },
@@ -75,8 +75,8 @@ final class RegistryAPI: Sendable {
     private func put(_ service: String, _ name: String, _ call: HTTPCall) async throws -> Response {
         try checkAccess(to: service, call)
         do {
-            let fields = try DocumentFields(
-                RawJSON(call.body), of: "an instance",
+            let fields = try call.fields(
+                of: "an instance",
                 known: ["address", "port", "weight", "state", "metadata", "ttl_ms"])
             let ttl = try fields.integer("ttl_ms", Self.ttlRange) ?? Self.ttlDefault
             let instance = try instance(service, name, fields)
@@ -92,9 +92,7 @@ final class RegistryAPI: Sendable {
                 )
             }
             return .json(.ok, Array(#"{"ttl_ms":\#(ttl),"heartbeat_ms":\#(ttl / 3)}"#.utf8))
-        } catch let error as InvalidJSON {
-            throw Problem.badRequest(error.description)
-        } catch  where error is InvalidJobDocument || error is InvalidEntry {
+        } catch let error as InvalidEntry {
             throw Problem(.unprocessableContent, "\(error)")
         }
     }
