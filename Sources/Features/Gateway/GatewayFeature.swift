@@ -19,6 +19,7 @@ package struct GatewayFeature: Feature {
     package let name = "gateway"
     package let schema: Schema? = .gateway
     package let settings: [any SettingGroup.Type] = [RegistrySettings.self, GatewaySettings.self]
+    package let registersServices = true
 
     package init() {}
 

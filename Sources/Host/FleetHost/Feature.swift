@@ -69,6 +69,8 @@ package protocol Feature: Sendable {
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
     /// Whether an access token can be made for the jobs of this subsystem. Throw an error to tell the operator why not.
     func acceptsTokens(for subsystem: String, _ store: FleetStore) async throws -> Bool
+    /// Whether services register with it, using the tokens of `gaia token add --service`.
+    var registersServices: Bool { get }
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
     func tools(_ context: MCPContext) -> MCPToolSet?
     /// Services that run in each worker, dispatcher and web process. They stop before the process closes its store.
@@ -97,6 +99,7 @@ extension Feature {
     package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
     package func acceptsTokens(for _: String, _: FleetStore) async throws -> Bool { false }
+    package var registersServices: Bool { false }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }
     package func services(in _: DevelopmentFleet) async throws -> [any Service] { [] }

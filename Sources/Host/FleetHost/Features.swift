@@ -44,6 +44,43 @@ package struct Features: Sendable {
         return rest
     }
 
+    // MARK: Features that are off
+
+    package var off: [any Feature] { all.filter { !isOn($0.name) } }
+
+    /// The subsystems of the features that are off, each with the name of its feature.
+    package var offSubsystems: [String: String] {
+        var names: [String: String] = [:]
+        for feature in off {
+            for subsystem in feature.subsystems.map(\.name) + feature.jobTypes.map(\.type.subsystem) {
+                names[subsystem] = feature.name
+            }
+        }
+        return names
+    }
+
+    /// Why jobs of this subsystem cannot run; nil unless it belongs to a feature that is off.
+    package func refusal(ofSubsystem subsystem: String) -> String? {
+        offSubsystems[subsystem].map { Self.refusal("the subsystem \(subsystem)", needs: $0) }
+    }
+
+    /// - Throws: ``ProcessFailure`` if one of them belongs to a feature that is off.
+    package func require(subsystems: [String]) throws {
+        for subsystem in Set(subsystems).sorted() {
+            if let refusal = refusal(ofSubsystem: subsystem) { throw ProcessFailure(.configuration, refusal) }
+        }
+    }
+
+    /// - Throws: ``ProcessFailure`` if a feature that `provides` this is off.
+    package func require(_ what: String, from provides: (any Feature) -> Bool) throws {
+        guard let feature = off.first(where: provides) else { return }
+        throw ProcessFailure(.configuration, Self.refusal(what, needs: feature.name))
+    }
+
+    private static func refusal(_ what: String, needs name: String) -> String {
+        "\(what) needs the feature \(name); remove it from \(FeatureSettings.key), and run: gaia migrate"
+    }
+
     // MARK: Settings
 
     /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
@@ -114,6 +151,7 @@ extension FleetConfiguration {
     package func withHandlers<Value>(
         _ metrics: MetricsRegistry, _ body: ([JobDefinition], [any Subsystem]) async throws -> Value
     ) async throws -> Value {
+        try features.require(subsystems: Array(workerSubsystems))
         let own = NoopParameters.type.subsystem
         return try await features.factories.served(self, others: [own]).withSubsystems(self, metrics: metrics) {
             try await body(

@@ -6,12 +6,46 @@ import PostgresClient
 extension FleetStore {
     /// - Throws: ``ProcessFailure`` if `gaia migrate` must run first.
     package func requireSchema(_ schemas: [Schema] = [.engine]) async throws {
-        guard try await schemaStatus(schemas).needsMigration else { return }
+        let status = try await schemaStatus(schemas)
+        guard status.needsMigration else { return }
+        if case .behind(let names) = status {
+            let features = Features.ofProgram.all.filter { names.contains($0.schema?.name ?? "") }.map { $0.name }
+            var text = "the database has no current schema for \(names.joined(separator: ", ")); run: gaia migrate"
+            if features.count == names.count {
+                text += ", or list \(features.joined(separator: ", ")) in \(FeatureSettings.key)"
+            }
+            throw ProcessFailure(.unavailable, text)
+        }
         throw ProcessFailure(.unavailable, "the database has no current schema; run: gaia migrate")
     }
 }
 
 extension FleetConfiguration {
+    /// Logs a warning when the process is ready, if features are off whose schemas are in the database. That is the only sign that
+    /// other processes may have another list.
+    package func warnAboutFeaturesOff(_ store: FleetStore, at start: ProcessStart) {
+        let (off, logger) = (features.off, self.logger)
+        if off.isEmpty { return }
+        start.whenReady { _ in
+            Task {
+                var names: [String] = []
+                for feature in off {
+                    guard let schema = feature.schema, let status = try? await store.schemaStatus([schema]) else {
+                        continue
+                    }
+                    if !status.needsMigration { names.append(feature.name) }
+                }
+                if names.isEmpty { return }
+                let list = names.joined(separator: ", ")
+                logger.warning(
+                    """
+                    features.off lists features whose tables are in the database: \(list). This process runs none of their \
+                    routes or periodic tasks. If other processes have them on, jobs can get stuck: use the same list everywhere
+                    """)
+            }
+        }
+    }
+
     /// Like ``withStore(_:connections:statementTimeout:_:)``, but checks the schema first.
     package func withMigratedStore<Value: Sendable>(
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value

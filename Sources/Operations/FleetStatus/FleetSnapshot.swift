@@ -11,6 +11,8 @@ package struct LedgerSnapshot: Sendable {
     package var subsystems: Set<String>
     /// One for each feature that has a ``StatusPart``.
     package var reports: [StatusReport] = []
+    /// See ``StatusParts/offSubsystems``.
+    var offSubsystems: [String: String] = [:]
 
     package init(
         overview: FleetOverview, workers: [WorkerRecord], pauses: [PauseRecord] = [], subsystems: Set<String> = []
@@ -22,6 +24,7 @@ package struct LedgerSnapshot: Sendable {
         self.init(
             overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
             subsystems: try await store.knownTypes().subsystems)
+        offSubsystems = parts.offSubsystems
         for part in parts.all { reports.append(try await part.report(store, self, isDetailed: isDetailed)) }
     }
 

@@ -295,7 +295,9 @@ package struct JobExplainer: Sendable {
         guard let status = try await queueStatus(name) else {
             return ("broker-silent", "The broker has not answered about \(name).")
         }
+        let off = parts.offSubsystems[subsystem].map { "the feature \($0) is off: remove it from features.off" }
         guard let messages = status.ready, let consumers = status.consumers else {
+            if let off { return ("no-queue", "There is no queue \(name), and \(off).") }
             if takers != nil {
                 return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply.")
             }
@@ -311,7 +313,7 @@ package struct JobExplainer: Sendable {
         let content = messages == 0 ? "is empty" : "has \(messages) message\(messages == 1 ? "" : "s")"
         guard consumers > 0 else {
             let remedy =
-                takers.map { "nothing offers its jobs to \($0): start gaia web" }
+                off ?? takers.map { "nothing offers its jobs to \($0): start gaia web" }
                 ?? "no worker consumes from it: start gaia worker"
             return ("no-consumer", "\(name) \(content), and \(remedy).")
         }

@@ -144,6 +144,14 @@ package struct ProcessRules {
                             "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
                             "start one: gaia dispatcher"))
                 }
+            } else if let subsystem, let feature = ledger?.offSubsystems[subsystem] {
+                if ready > 0 {
+                    alarms.append(
+                        Alarm(
+                            .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
+                            "remove it from features.off, then restart the processes", fault: .queueUnserved,
+                            place: place))
+                }
             } else if let subsystem, ledger?.backlog(of: subsystem) != nil {
                 if ready > 0 {
                     alarms.append(

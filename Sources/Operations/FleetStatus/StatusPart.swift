@@ -34,9 +34,14 @@ package struct StatusParts: Sendable {
     package let schemas: [Schema]
     /// What the features add to the broker.
     package let topology: AMQPTopology
+    /// The subsystems of the features that are off, each with the name of its feature.
+    let offSubsystems: [String: String]
 
-    package init(_ all: [any StatusPart] = [], schemas: [Schema] = [.engine], topology: AMQPTopology = AMQPTopology()) {
-        (self.all, self.schemas, self.topology) = (all, schemas, topology)
+    package init(
+        _ all: [any StatusPart] = [], schemas: [Schema] = [.engine], topology: AMQPTopology = AMQPTopology(),
+        offSubsystems: [String: String] = [:]
+    ) {
+        (self.all, self.schemas, self.topology, self.offSubsystems) = (all, schemas, topology, offSubsystems)
     }
 
     package func takers(_ store: FleetStore) async throws -> [String: String] {

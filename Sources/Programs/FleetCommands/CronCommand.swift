@@ -50,6 +50,7 @@ struct CronCommand: AsyncParsableCommand {
             try await report {
                 let loaded = try settings.load()
                 let schedule = try checked(payloadBytesMax: loaded.shared.payloadBytesMax)
+                try loaded.features.require(subsystems: [schedule.job.type.subsystem])
                 let answer = try await loaded.withMigratedStore("gaia cron put") { store in
                     if let refusal = try await store.knownTypes().refusal(of: schedule.job.type) {
                         throw ProcessFailure(.usage, "--type: \(refusal)")

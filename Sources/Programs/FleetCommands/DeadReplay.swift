@@ -89,6 +89,7 @@ extension DeadSession {
 
     /// - Returns: how many jobs were replayed.
     private func run(_ jobs: [DiscardedJob], _ change: PayloadChange) async throws -> Int {
+        try settings.features.require(subsystems: jobs.map(\.identity.subsystem))
         let definitions = try await Features.ofProgram.definitions()
         let requests = try jobs.map { (identity: $0.identity, payload: try change.payload(of: $0, definitions)) }
         return try await store.replay(requests).count { $0 == .replayed }
@@ -132,6 +133,7 @@ extension DeadSession {
     private func publishAgain(
         _ found: [(message: DeadLetter, group: String)], canary: Int, within limit: Duration
     ) async throws {
+        try settings.features.require(subsystems: found.compactMap { $0.message.identity?.subsystem })
         if let large = found.first(where: { $0.message.original == nil })?.message {
             throw ProcessFailure(
                 .refused,

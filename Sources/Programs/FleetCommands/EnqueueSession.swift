@@ -68,8 +68,14 @@ package struct EnqueueSession: Sendable {
         withResults: Bool = false
     ) async throws -> [EnqueueReport] {
         let unknown = try await self.refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
-        var refusals = documents.map { document in
-            unknown[document.job.type].flatMap {
+        let features = configuration.features
+        let off = features.offSubsystems
+        var refusals = documents.map { document -> EnqueueReport? in
+            let subsystem = document.job.type.subsystem
+            if off[subsystem] != nil, let refusal = features.refusal(ofSubsystem: subsystem) {
+                return EnqueueReport(status: "invalid", message: refusal)
+            }
+            return unknown[document.job.type].flatMap {
                 document.isImmediate ? EnqueueReport(status: "invalid", message: $0.description) : nil
             }
         }

@@ -26,7 +26,7 @@ struct JobCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let found = try await settings.load().withStore("gaia job show") { [key, subsystem] store in
+                let found = try await settings.load().withMigratedStore("gaia job show") { [key, subsystem] store in
                     try await JobCommand.find(key, subsystem, store)
                 }
                 if found.isEmpty {
@@ -87,7 +87,7 @@ extension JobCommand {
 
         func run() async throws {
             try await report {
-                let tree = try await settings.load().withStore("gaia job tree") { [key, subsystem] store in
+                let tree = try await settings.load().withMigratedStore("gaia job tree") { [key, subsystem] store in
                     if let job = try await JobCommand.identity(key, subsystem, store) {
                         return try await JobTree(job, store)
                     }
@@ -124,7 +124,7 @@ extension JobCommand {
 
         func run() async throws {
             try await report {
-                let (identity, answer) = try await settings.load().withStore("gaia job cancel") {
+                let (identity, answer) = try await settings.load().withMigratedStore("gaia job cancel") {
                     [key, subsystem, reason] store in
                     let found = try await JobCommand.identity(key, subsystem, store)
                     if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
@@ -201,7 +201,7 @@ extension JobCommand {
                     case .discarded: .discarded
                     case .retry: .retry
                     }
-                let (identity, state) = try await settings.load().withStore("gaia job resolve") {
+                let (identity, state) = try await settings.load().withMigratedStore("gaia job resolve") {
                     [key, subsystem, reason] store in
                     guard let identity = try await JobCommand.identity(key, subsystem, store) else {
                         throw ProcessFailure(.notFound, "no job has the key '\(key)'")

@@ -46,7 +46,7 @@ struct PauseCommand: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            try await settings.load().withStore("gaia pause") { [scope, reason, json] store in
+            try await settings.load().withMigratedStore("gaia pause") { [scope, reason, json] store in
                 guard let scope else { return try PauseCommand.list(try await store.pauses(), json) }
                 let isNew = try await store.pause(scope.name, reason: reason)
                 Terminal.print("\(Pauses.text(scope.name)) is \(isNew ? "" : "already ")paused")
@@ -82,7 +82,7 @@ struct ResumeCommand: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            try await settings.load().withStore("gaia resume") { [scope] store in
+            try await settings.load().withMigratedStore("gaia resume") { [scope] store in
                 guard try await store.resume(scope.name) else {
                     throw ProcessFailure(
                         .notFound, "\(Pauses.text(scope.name)) is not paused; to see what is: gaia pause")

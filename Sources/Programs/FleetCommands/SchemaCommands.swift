@@ -125,10 +125,10 @@ struct TopologyCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                if loaded.features.subsystems.contains(name) {
+                if loaded.features.subsystems.contains(name) || loaded.features.offSubsystems[name] != nil {
                     throw ProcessFailure(.refused, "\(name) is built into gaia and cannot be removed")
                 }
-                try await loaded.withStore("gaia topology") { [name] store in
+                try await loaded.withMigratedStore("gaia topology") { [name] store in
                     let known = try await store.knownTypes()
                     if known.subsystems.contains(name) {
                         try await Self.deleteQueues(of: name, store, try loaded.amqp("gaia topology"))

@@ -85,6 +85,7 @@ struct DispatcherCommand: AsyncParsableCommand {
                 monitor.stage = .serving
                 StartUpCode.release()
             }
+            loaded.warnAboutFeaturesOff(dispatcher.store, at: start)
             registry.collect(dispatcher.metrics)
             monitor.add(dispatcher.health)
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.

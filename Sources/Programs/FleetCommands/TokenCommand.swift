@@ -63,6 +63,11 @@ struct TokenCommand: AsyncParsableCommand {
             try await report {
                 let secret = AccessSecret.random()
                 let loaded = try settings.load()
+                try loaded.features.require(subsystems: subsystems)
+                if let role {
+                    try loaded.features.require("the role \(role.rawValue)") { $0.roles.map(\.role).contains(role) }
+                }
+                if !services.isEmpty { try loaded.features.require("--service") { $0.registersServices } }
                 try await loaded.withMigratedStore("gaia token") { store in
                     for subsystem in subsystems { try await Self.check(subsystem, loaded.features, store) }
                     let hash = AccessSecret.hash(secret)
@@ -121,7 +126,8 @@ struct TokenCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                guard try await settings.load().withMigratedStore("gaia token", { try await $0.removeAccessToken(name) })
+                guard
+                    try await settings.load().withMigratedStore("gaia token", { try await $0.removeAccessToken(name) })
                 else {
                     throw ProcessFailure(.notFound, "there is no token '\(name)'; to see all: gaia token list")
                 }

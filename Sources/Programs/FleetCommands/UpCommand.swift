@@ -4,6 +4,7 @@ import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetPages
 import FleetStore
 import FleetWeb
 import FleetWorker
@@ -48,6 +49,7 @@ extension FleetConfiguration {
         let token = http.token == nil && http.tokenFile == nil ? AccessSecret.random() : nil
         var server = try self.http(name: nil, listen: "127.0.0.1:0", token: token)
         server.isDevelopment = true
+        let hasPage = try site(server).hasStartPage
         let web = try self.web(server, registry) {
             webStart.ready(on: $0)
             let address = $0.description
@@ -55,7 +57,8 @@ extension FleetConfiguration {
                 "  export \($0)='http://\(address)'"
             }
             let page: PrintableText = "In a browser: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
-            ready.partIsReady(adding: urls + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + [page])
+            let pages: [PrintableText] = hasPage ? [page] : []
+            ready.partIsReady(adding: urls + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + pages)
         }
         let fleet = DevelopmentFleet(settings: self, token: server.token, monitor: monitor, banner: ready)
         var added: [any Service] = []

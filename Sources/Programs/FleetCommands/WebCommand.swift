@@ -37,6 +37,7 @@ struct WebCommand: AsyncParsableCommand {
                 monitor.stage = .serving
                 StartUpCode.release()
             }
+            loaded.warnAboutFeaturesOff(web.store, at: start)
             registry.collect(web.metrics)
             monitor.add(web.health)
             let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())

@@ -27,6 +27,8 @@ package final class Site: Pages, Service {
     package let parts: [PagePart]
     /// Nil if no feature gives events to pages.
     package var events: PageEvents? { parts.lazy.compactMap(\.events).first }
+    /// Whether `/` leads an operator to a page.
+    package var hasStartPage: Bool { routes.contains { $0.menu != nil && $0.roles.contains(.operator) } }
     /// In the order of the menu.
     let routes: [PageRoute]
     /// A hash of all assets. It is part of their addresses, so browsers can keep them.

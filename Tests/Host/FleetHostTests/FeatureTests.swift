@@ -2,6 +2,7 @@ import AllFeatures
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStack
 import FleetTestKit
 import PostgresClient
@@ -98,6 +99,33 @@ struct FeatureTests {
         }
     }
 
+    @Test("Commands refuse what needs a feature that is off, and name the setting")
+    func needs() async throws {
+        try await Isolated.use(migrated: false) { place in
+            let (bare, whole) = (Commands(place, off: Self.all.map(\.name)), Commands(place, off: []))
+            try await bare.run("migrate")
+            if let schema = Self.all.compactMap(\.schema).first {
+                let output = try await whole.refuse("status", saying: "features.off")
+                #expect(output.contains("no current schema for \(schema.name)"), "\(output)")
+            }
+
+            try await whole.run("migrate")
+            try await whole.run("topology", "apply")
+            let subsystems =
+                Self.all.flatMap(\.subsystems).map(\.name) + Self.all.flatMap(\.jobTypes).map(\.type.subsystem)
+            if let subsystem = subsystems.first {
+                try await bare.refuse("topology", "remove", subsystem, saying: "cannot be removed")
+                try await bare.refuse("enqueue", "--type", "\(subsystem).any.v1", saying: "features.off")
+            }
+            if let role = Self.all.flatMap(\.roles).first {
+                try await bare.refuse("token", "add", "a", "--role", role.role.rawValue, saying: "features.off")
+            }
+            try await bare.refuse("token", "add", "a", "--service", "shop", saying: "features.off")
+            try await Commands(place, off: Self.withDependents("jobs-api"))
+                .refuse("route", "add", "/a", "--job", "gaia.noop.v1", saying: "features.off")
+        }
+    }
+
     private static func isOfFeature(_ subsystem: String) -> Bool {
         all.flatMap(\.subsystems).contains { $0.name == subsystem }
     }
@@ -117,6 +145,17 @@ private struct Commands {
     func run(_ arguments: String..., sourceLocation: SourceLocation = #_sourceLocation) async throws -> String {
         let run = try await Program.run(try Program.gaia, arguments, environment: environment)
         #expect(run.status == .exited(0), "\(arguments): \(run.output)", sourceLocation: sourceLocation)
+        return run.output
+    }
+
+    @discardableResult
+    func refuse(_ arguments: String..., saying text: String, sourceLocation: SourceLocation = #_sourceLocation)
+        async throws -> String
+    {
+        let run = try await Program.run(try Program.gaia, arguments, environment: environment)
+        #expect(
+            run.status != .exited(0) && run.output.contains(text), "\(arguments): \(run.output)",
+            sourceLocation: sourceLocation)
         return run.output
     }
 

@@ -75,7 +75,9 @@ struct RouteCommand: AsyncParsableCommand {
                 host: match.host, prefix: match.prefix, target: target, wait: .seconds(wait), isPublic: isPublic,
                 stripsPrefix: stripPrefix, healthPath: healthPath)
             try await report {
-                try await settings.load().withMigratedStore("gaia route") { try await $0.putRoute(route) }
+                let loaded = try settings.load()
+                if service == nil { try loaded.features.require("a route to jobs") { $0.name == "jobs-api" } }
+                try await loaded.withMigratedStore("gaia route") { try await $0.putRoute(route) }
                 Terminal.print("\(match.text) goes to \(route.targetText)")
             }
         }
