@@ -44,7 +44,7 @@ def has_public_declarations(module):
 
 
 def symbol_graph(directory):
-    """The public symbols of all modules as one module. Users do not see in which of our modules a symbol is defined."""
+    """Merges the public symbols of all modules into one, so that users do not see which module defines a symbol."""
     for module in filter(has_public_declarations, plan):
         run("swift-symbolgraph-extract", "-module-name", module, "-output-dir", directory, "-skip-synthesized-members",
             "-skip-inherited-docs", "-emit-extension-block-symbols", *search_paths(module))

@@ -6,7 +6,7 @@ import SystemThreads
 
 /// How to start a child process. The fields are those of `gaia_spawn_request`, which explains them.
 ///
-/// This is the only way in which Swift code starts a process. The programs of jobs need a supervisor and limits, so
+/// All our Swift code starts processes with this. The programs of jobs need a supervisor and limits, so
 /// `ProcessRunner` sends them to its fork server, which calls the same C function.
 package struct ChildDescription: Sendable {
     package var executable: String

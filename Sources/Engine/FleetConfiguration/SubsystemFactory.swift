@@ -78,7 +78,7 @@ extension [SubsystemFactory] {
         }
     }
 
-    /// Creates the subsystems and what they share, in the order in which a worker must close them.
+    /// Creates the subsystems and what they share. A worker must close them in the returned order.
     package func make(_ settings: FleetConfiguration, metrics: any MetricsFactory) async throws -> [any Subsystem] {
         try await SubsystemFactory.make(self, settings, metrics, database: try HandlerDatabase(settings))
     }

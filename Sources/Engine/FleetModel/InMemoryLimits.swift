@@ -7,7 +7,7 @@ public final class InMemoryLimits: JobLimits {
         package var perSecond: Double
         package var burst: Double
 
-        /// Creates a rate of `perSecond` units per second, of which `burst` can be taken at once.
+        /// Creates a rate of `perSecond` units per second. Up to `burst` units can be taken at once.
         public init(perSecond: Double, burst: Double) {
             self.perSecond = perSecond
             self.burst = burst

@@ -10,7 +10,7 @@ package struct AccessToken: Sendable {
     package let createdAt: String
     /// Nil unless it is the token of a person.
     package let role: String?
-    /// The services in which it can register instances.
+    /// The token can register instances of these services.
     package let services: [String]
 
     fileprivate init(_ row: PostgresRow) throws {

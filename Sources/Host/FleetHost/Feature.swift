@@ -62,7 +62,7 @@ package protocol Feature: Sendable {
     func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart?
     /// Its routes and background work in `gaia web`.
     func web(_ context: WebContext) throws -> (any WebPart)?
-    /// Environment variables in which its clients expect the URL of `gaia web`. `gaia up` prints them.
+    /// Its clients read the URL of `gaia web` from these environment variables. `gaia up` prints them.
     var webURLVariables: [String] { get }
 
     /// Periodic tasks of the leading dispatcher.

@@ -30,6 +30,7 @@ extension FleetConfiguration {
             Task {
                 var names: [String] = []
                 for feature in off {
+                    // `try?`: only this warning depends on the answer.
                     guard let schema = feature.schema, let status = try? await store.schemaStatus([schema]) else {
                         continue
                     }

@@ -23,7 +23,7 @@ package struct PageContext: PageBuilder {
     }
 }
 
-/// A type in which a feature writes its pages and actions. It gets the request's data and the common parts as its own members.
+/// Conform to this to write pages and actions. It provides the request's fields, the user, the store and common components.
 package protocol PageBuilder: Sendable {
     var context: PageContext { get }
 }

@@ -35,7 +35,7 @@ select gaia.lock_renew($1, $2, $3 * interval '1 millisecond') as held;
 select gaia.lock_release($1, $2) as released;
 
 -- name: lockCheck
--- Guards the transaction in which it runs: fails with SQLSTATE LK001 if the token is out of date. $1 name, $2 token
+-- Guards the caller's transaction: fails with SQLSTATE LK001 if the token is out of date. $1 name, $2 token
 select gaia.lock_check($1, $2);
 
 -- name: lockForce

@@ -6,7 +6,7 @@ import PostgresClient
 
 /// What a pull worker says about itself when it registers.
 package struct PullProfile: Sendable, Encodable {
-    /// A time of day in which a session prefers a lesson.
+    /// The hours of the day when a session prefers a lesson.
     package struct Hours: Sendable, Codable, Equatable {
         package var lesson: String
         /// `HH:MM`. If `to` is not later than `from`, it is on the next day.

@@ -47,7 +47,7 @@ cross join lateral (
 order by c.escalated desc, c.has_token, c.waiting desc, c.id;
 
 -- name: pageElsewhere
--- The other classes of the same teacher in which alerts wait.
+-- The same teacher's other classes that have waiting alerts.
 -- $1 class
 select c.id, coalesce(c.title, c.id), a.waiting
 from usability.class c
