@@ -363,7 +363,10 @@ struct RabbitConnection: ~Copyable {
         while end != MethodEncoder.connectionCloseOk {
             var descriptor = pollfd(fd: self.descriptor, events: Int16(POLLIN), revents: 0)
             let left = min(deadline - .now(), Self.silence.nanoseconds)
-            guard left > 0, poll(&descriptor, 1, Int32(clamping: left / 1_000_000 + 1)) > 0 else { return }
+            guard left > 0 else { return }
+            let ready = poll(&descriptor, 1, Int32(clamping: left / 1_000_000 + 1))
+            if ready < 0, errno == EINTR { continue }
+            guard ready > 0 else { return }
             let count = recv(self.descriptor, &bytes, bytes.count, Int32(MSG_DONTWAIT))
             guard count > 0 else { return }
             end = Array((end + bytes[..<count]).suffix(MethodEncoder.connectionCloseOk.count))

@@ -252,7 +252,7 @@ final class EventLoop {
         let descriptor = gaia_pidfd_open(process)
         if descriptor >= 0 {
             var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-            _ = poll(&entry, 1, Self.serverExitMilliseconds)
+            while poll(&entry, 1, Self.serverExitMilliseconds) < 0 && errno == EINTR {}
             close(descriptor)
         }
         waitpid(process, nil, WNOHANG)

@@ -45,7 +45,8 @@ private struct Connection: ~Copyable {
         // The limit for sending also applies to connecting.
         setsockopt(descriptor, SOL_SOCKET, SO_SNDTIMEO, &time, size)
         setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &time, size)
-        guard withLoopbackAddress(port, { connect(descriptor, $0, $1) }) == 0 else {
+        while withLoopbackAddress(port, { connect(descriptor, $0, $1) }) != 0 {
+            if errno == EINTR { continue }
             close(descriptor)
             return nil
         }

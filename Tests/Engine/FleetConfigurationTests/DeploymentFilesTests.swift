@@ -107,10 +107,12 @@ struct DeploymentFilesTests {
             let files = try #require(FileManager.default.enumerator(at: place, includingPropertiesForKeys: nil))
             texts += files.compactMap { $0 as? URL }.filter { !$0.hasDirectoryPath }
         }
+        let deleted = try DocumentedFeatures().deleted.map { "GAIA_\($0.uppercased().replacing("-", with: "_"))_" }
         for file in texts {
             // Skip images.
             guard let text = try? String(contentsOf: file, encoding: .utf8) else { continue }
             for variable in Set(text.matches(of: /GAIA_[A-Z_]*[A-Z]/).map { String($0.output) }) {
+                if deleted.contains(where: variable.hasPrefix) { continue }
                 let settings = try? FleetConfiguration(environment: [variable: "1"], groups: Features.standard.settings)
                 #expect(settings?.warnings ?? [] == [], "\(file.lastPathComponent)")
             }
@@ -119,7 +121,7 @@ struct DeploymentFilesTests {
 
     @Test("The examples in the comments of configs/gaia.yaml are valid settings")
     func example() throws {
-        let text = try String(contentsOf: Self.configs.appending(path: "gaia.yaml"), encoding: .utf8)
+        let text = Features.standard.settingsFile
         let whole = text.replacing(/(?m)^( +)# ([a-z_]+: )/) { "\($0.output.1)\($0.output.2)" }
         let configuration = try FleetConfiguration(
             file: ("gaia.yaml", whole), environment: [:], groups: Features.standard.settings)

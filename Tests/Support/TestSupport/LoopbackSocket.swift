@@ -61,7 +61,9 @@ package final class LoopbackSocket: Sendable {
         let descriptor = try open(SOCK_STREAM.rawValue)
         var limit = timeval(tv_sec: patience, tv_usec: 0)
         setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
-        let isConnected = withAddress(host, port: port) { connect(descriptor, $0, $1) == 0 }
+        let isConnected = withAddress(host, port: port) { address, length in
+            uninterrupted { connect(descriptor, address, length) } == 0
+        }
         guard isConnected else { throw failure("connect", closing: descriptor) }
         return LoopbackSocket(descriptor, port)
     }
@@ -87,8 +89,8 @@ package final class LoopbackSocket: Sendable {
     package func send(_ bytes: [UInt8]) throws(SocketFailure) {
         var sent = 0
         while sent < bytes.count {
-            let count = bytes[sent...].withUnsafeBytes {
-                Glibc.send(descriptor, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL))
+            let count = bytes[sent...].withUnsafeBytes { rest in
+                uninterrupted { Glibc.send(descriptor, rest.baseAddress, rest.count, Int32(MSG_NOSIGNAL)) }
             }
             guard count > 0 else { throw SocketFailure(call: "send", code: errno) }
             sent += count
@@ -99,7 +101,7 @@ package final class LoopbackSocket: Sendable {
     package func receive(atMost count: Int = 64 << 10) throws(SocketFailure) -> [UInt8] {
         var code: Int32 = 0
         let bytes = [UInt8](unsafeUninitializedCapacity: count) { buffer, used in
-            let got = recv(descriptor, buffer.baseAddress, count, 0)
+            let got = uninterrupted { [start = buffer.baseAddress] in recv(descriptor, start, count, 0) }
             if got < 0 { code = errno }
             used = max(0, got)
         }
@@ -131,7 +133,7 @@ package final class LoopbackSocket: Sendable {
     /// Whether data or the end of the connection arrive in time.
     package func isReadable(within limit: Duration) -> Bool {
         var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-        return poll(&entry, 1, Int32(limit / .milliseconds(1))) > 0
+        return uninterrupted { poll(&entry, 1, Int32(limit / .milliseconds(1))) } > 0
     }
 
     package func endSending() { Glibc.shutdown(descriptor, Int32(SHUT_WR)) }
@@ -169,6 +171,15 @@ package final class LoopbackSocket: Sendable {
         }
         if isDone { read(address) }
         return isDone
+    }
+}
+
+/// Repeats a system call that was interrupted. On a socket with a time limit, the kernel does not repeat it, even after a signal that
+/// has no handler, or after the process was stopped and continued (signal(7)).
+private func uninterrupted<Result: BinaryInteger>(_ call: () -> Result) -> Result {
+    while true {
+        let result = call()
+        if result >= 0 || errno != EINTR { return result }
     }
 }
 
