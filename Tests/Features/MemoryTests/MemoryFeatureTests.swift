@@ -1,7 +1,9 @@
 import FleetDispatcher
 import FleetStore
 import FleetTestKit
+import FleetWeb
 import Foundation
+import PostgresClient
 import TestSupport
 import Testing
 import WebTestKit
@@ -21,6 +23,25 @@ struct MemoryFeatureTests {
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.store.leadBesideOpenTransaction { term in
                 _ = try await StatementDuty("memory", SQL.tick, store: fleet.store).round(term: term)
+            }
+        }
+    }
+
+    @Test("The payloads of its jobs stay hidden from viewers after it is turned off")
+    func privatePayloads() async throws {
+        let settings = ["GAIA_FEATURES_OFF": "memory", "GAIA_PAGES_TIMEOUT_MS": "120000"]
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            let (store, secret) = (web.fleet.store, AccessSecret.random())
+            try await store.pool.script(
+                #"select gaia.enqueue_known('memory.store.v1', '{"text": "afraid of spiders"}', 'k', '1 hour')"#)
+            _ = try await store.addAccessToken(
+                "bo", hash: AccessSecret.hash(secret), subsystems: ["session"], role: .viewer)
+            let anybody = FormClient(http: web.http, site: web.url)
+            for (token, isShown) in [(HTTPFleet.token, true), (secret, false)] {
+                let client = try await anybody.signedIn(token)
+                let page = try await client.get("/job?id=memory/k")
+                #expect(page.status == 200 && page.text.contains("spiders") == isShown, "\(page)")
+                #expect(try await client.get("/job.json?id=memory/k").status == (isShown ? 200 : 403))
             }
         }
     }

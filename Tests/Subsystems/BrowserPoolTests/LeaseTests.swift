@@ -98,6 +98,7 @@ extension Browsers {
                 }
                 for _ in 0..<3 { try await lease() }
                 let before = try await counts()
+                #expect(before[1] > 4, "the count includes the children of the browser, or it could not show a leak")
                 for _ in 0..<25 {
                     try await withThrowingDiscardingTaskGroup { group in
                         for _ in 0..<2 { group.addTask { try await lease() } }

@@ -2,19 +2,29 @@ import FleetStore
 import PostgresClient
 
 extension FleetStore {
-    /// Runs `body` as the leader, while an application has made the calls of the engine and `call` in an open transaction.
+    /// Runs `body` as the leader, while an application has called each SQL function of the engine, and `call`, in an open transaction.
     package func leadBesideOpenTransaction(calling call: String = "null", _ body: (Int64) async throws -> Void)
         async throws
     {
         try await remember(subsystems: ["test"])
         let term = try await beginTerm(name: "d")
-        try await pool.script("select gaia.enqueue('test.do.v1', '{}', 'old')")
+        // A call locks something only if it finds a job or a limit in the right state.
+        try await pool.script(
+            """
+            select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['old', 'failed', 'unsafe']) k;
+            delete from gaia.scheduled_job where key in ('failed', 'unsafe');
+            update gaia.job set payload_hash = sha256('{}'), not_before = null, claimed_at = now(), finished_at = now(),
+                state = case when key = 'failed' then 'discarded' else 'indeterminate' end
+            where key in ('failed', 'unsafe');
+            select gaia.limit_set('old', 1), gaia.limit_close('old', '1 hour')
+            """)
         try await pool.withConnection { application in
             try await application.script(
                 """
                 begin;
                 select gaia.enqueue('test.do.v1', '{}', 'k'), gaia.enqueue_after('["test/old"]', 'test.do.v1', '{}', 'later');
-                select gaia.cancel('test', 'old');
+                select gaia.cancel('test', 'old'), gaia.replay('test', 'failed'), gaia.resolve('test', 'unsafe', 'retry');
+                select gaia.limit_open('old'), gaia.limit_remove('old');
                 select gaia.lock_check('k', gaia.lock_try('k', 'shop', '1 hour')), gaia.limit_set('k', 5), gaia.limit_close('k', '1 hour');
                 select \(call)
                 """)

@@ -1,0 +1,35 @@
+import FleetConfiguration
+import FleetHost
+import FleetStatus
+import FleetStore
+import FleetTestKit
+import PullWorkersFeature
+import Testing
+
+@Suite("The doctor's faults of pull workers", .timeLimit(.minutes(30)))
+struct PullFaultTests {
+    @Test("Each fault has its own cause, and a healthy fleet has none")
+    func faults() async throws {
+        let declared = PullWorkersFeature().faults
+        #expect(declared == [.offersStuck, .sessionWaiting], "add the cause of a new fault below")
+        let parts = try Features([PullWorkersFeature()]).load([:]).statusParts()
+        try await PullLedger.with { pull in
+            func found() async throws -> [Fault] {
+                let snapshot = try await LedgerSnapshot(reading: pull.store, parts)
+                return ProcessRules(snapshot, []).alarms.compactMap(\.fault).filter { declared.contains($0) }
+            }
+            let ada = try await pull.session("ada")
+            try await pull.offer("easy")
+            try await pull.passAffinityWait()
+            #expect(try await found() == [], "an old offer is no fault while somebody can take it")
+
+            _ = try await pull.store.renew(ada, lease: .seconds(3_600), question: "Which branch?")
+            #expect(try await found() == [.sessionWaiting])
+            _ = try await pull.store.renew(ada, lease: .seconds(3_600), question: "")
+
+            try await pull.offer("hard", capabilities: ["gpu"])
+            try await pull.passAffinityWait()
+            #expect(try await found() == [.offersStuck])
+        }
+    }
+}
