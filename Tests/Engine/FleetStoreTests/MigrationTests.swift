@@ -129,17 +129,18 @@ struct MigrationTests {
     @Test("Constraints that a migration left unvalidated are validated by the next call")
     func validation() async throws {
         try await Ledger.with { ledger in
+            try await ledger.store.migrate([Self.toy()])
             // A migration leaves this if the process dies before the validation.
             try await ledger.pool.script(
                 """
                 insert into gaia.pause (scope) values ('a');
                 alter table gaia.pause add constraint pause_scope check (scope <> '') not valid,
                     add constraint pause_reason check (reason <> 'none') not valid;
+                alter table toy.thing add constraint thing_id check (id > 0) not valid;
                 """)
             let unchecked = PostgresStatement(
-                name: "test-unchecked",
-                sql: "select 1 from pg_constraint where connamespace = 'gaia'::regnamespace and not convalidated")
-            #expect(try await ledger.pool.execute(unchecked).count == 2)
+                name: "test-unchecked", sql: "select 1 from pg_constraint where not convalidated")
+            #expect(try await ledger.pool.execute(unchecked).count == 3)
             #expect(try await ledger.store.migrate([.engine]) == [])
             #expect(try await ledger.pool.execute(unchecked).isEmpty)
         }

@@ -50,7 +50,9 @@ order by place desc;
 -- Validates all new constraints of a table in one scan.
 select format('alter table %s %s', conrelid::regclass,
     string_agg(format('validate constraint %I', conname), ', ' order by conname))
-from pg_constraint where connamespace = 'gaia'::regnamespace and not convalidated group by conrelid;
+from pg_constraint
+where connamespace in (select to_regnamespace(namespace) from gaia.migration) and not convalidated
+group by conrelid;
 
 -- name: migrationLockTables
 -- Locks all views and tables before a migration changes them. The fleet locks them in another order, so a migration that locked them one

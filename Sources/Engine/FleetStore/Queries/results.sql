@@ -146,10 +146,11 @@ with unchanged as materialized (
         select w.ctid from done d
         cross join lateral (select ctid from gaia.waiter where subsystem = d.subsystem and key = d.key for update skip locked) w))
 ), backlog as (
-    delete from gaia.backlog
-    where ctid = any (array(
-        select o.ctid from done d
-        cross join lateral (select ctid from gaia.backlog where subsystem = d.subsystem and key = d.key for update skip locked) o))
+    -- Each table that inherits from gaia.backlog has its own ctids. With a join by key, a plan for small tables would read all rows.
+    delete from gaia.backlog b
+    using done d
+    cross join lateral (select tableoid, ctid from gaia.backlog where subsystem = d.subsystem and key = d.key for update skip locked) o
+    where b.tableoid = o.tableoid and b.ctid = o.ctid
 )
 select count(*) as done from done;
 
