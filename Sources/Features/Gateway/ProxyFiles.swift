@@ -1,3 +1,4 @@
+import Digests
 import FleetModel
 import FleetStore
 import FoundationEssentials
@@ -34,10 +35,7 @@ struct ProxyFiles {
         "\(key.hash.uppercased()) key:\(key.principal);\(key.id);\(key.ratePerSecond ?? 0);\(key.quotaPerDay ?? 0)\n"
     }
 
-    /// FNV-1a. Swift's own hash differs between processes.
-    private static func hash(_ bytes: some Sequence<UInt8>) -> String {
-        String(bytes.reduce(0xCBF2_9CE4_8422_2325 as UInt64) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 }, radix: 16)
-    }
+    private static func hash(_ bytes: some Sequence<UInt8>) -> String { String(Digest.sha256(Array(bytes)).prefix(16)) }
 
     private var settings: GatewaySettings { configuration.settings }
 
