@@ -101,10 +101,11 @@ package struct Enqueuer: Sendable {
     /// - Parameters:
     ///   - producer: the sender, which is stored with the jobs.
     ///   - traceparent: the trace context of the request, for the jobs that have none.
+    ///   - refused: subsystems whose jobs are invalid although the ledger may know their types, each with the reason.
     /// - Returns: a result for each job, in the same order.
     package func enqueue(
         _ jobs: [Result<JobDocument, InvalidJobDocument>], producer: String?, traceparent: String? = nil,
-        repeats: Repeats
+        repeats: Repeats, refusing refused: [String: String] = [:]
     ) async -> [EnqueueResult] {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
@@ -129,6 +130,9 @@ package struct Enqueuer: Sendable {
                     line.status = .invalid
                     line.message =
                         "the payload has \(document.job.payload.count) bytes, but at most \(payloadBytesMax) are allowed"
+                } else if !refused.isEmpty, let reason = refused[document.job.type.subsystem] {
+                    line.status = .invalid
+                    line.message = reason
                 } else if let refusal = refusals[document.job.type] {
                     line.status = refusal.status
                     line.message = refusal.message

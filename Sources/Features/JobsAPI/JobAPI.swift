@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -18,6 +19,7 @@ import Logging
 package final class JobAPI: WebPart {
     let store: FleetStore
     private let enqueuer: Enqueuer
+    private let refusedSubsystems: [String: String]
     private let waits: WaitRegistry
     private let replies: ReplyQueue
     private let backendTimeout: Duration
@@ -31,6 +33,7 @@ package final class JobAPI: WebPart {
     init(_ context: WebContext) {
         let configuration = context.configuration
         (store, enqueuer, logger) = (context.store, context.enqueuer, context.logger)
+        refusedSubsystems = context.settings.features.refusedSubsystems
         backendTimeout = configuration.backendTimeout
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
@@ -115,7 +118,7 @@ package final class JobAPI: WebPart {
     package func one(_ document: JobDocument, _ call: HTTPCall, newTo queue: String?) async -> EnqueueResult {
         await enqueuer.enqueue(
             [.success(document)], producer: Self.producer, traceparent: call.traceparent,
-            repeats: .answered(newTo: queue))[0]
+            repeats: .answered(newTo: queue), refusing: refusedSubsystems)[0]
     }
 
     private func many(_ text: String, _ call: HTTPCall) async throws -> Response {
@@ -127,7 +130,8 @@ package final class JobAPI: WebPart {
             throw Problem(.unprocessableContent, error.description)
         }
         let lines = await enqueuer.enqueue(
-            request.jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered())
+            request.jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered(),
+            refusing: refusedSubsystems)
         let jobs = "[" + lines.map(\.document).joined(separator: ",") + "]"
         let isOut = !lines.isEmpty && lines.allSatisfy { $0.status == .failed || $0.status == .unknown }
         if isOut {

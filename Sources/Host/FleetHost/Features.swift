@@ -59,15 +59,15 @@ package struct Features: Sendable {
         return names
     }
 
-    /// Why jobs of this subsystem cannot run; nil unless it belongs to a feature that is off.
-    package func refusal(ofSubsystem subsystem: String) -> String? {
-        offSubsystems[subsystem].map { Self.refusal("the subsystem \(subsystem)", needs: $0) }
+    /// The same subsystems, each with the reason why its jobs are refused.
+    package var refusedSubsystems: [String: String] {
+        offSubsystems.reduce(into: [:]) { $0[$1.key] = Self.refusal("the subsystem \($1.key)", needs: $1.value) }
     }
 
     /// - Throws: ``ProcessFailure`` if one of them belongs to a feature that is off.
     package func require(subsystems: [String]) throws {
         for subsystem in Set(subsystems).sorted() {
-            if let refusal = refusal(ofSubsystem: subsystem) { throw ProcessFailure(.configuration, refusal) }
+            if let refusal = refusedSubsystems[subsystem] { throw ProcessFailure(.configuration, refusal) }
         }
     }
 

@@ -5,7 +5,7 @@ import PostgresClient
 
 extension FleetStore {
     /// - Throws: ``ProcessFailure`` if `gaia migrate` must run first.
-    package func requireSchema(_ schemas: [Schema] = [.engine]) async throws {
+    package func requireSchema(_ schemas: [Schema]) async throws {
         let status = try await schemaStatus(schemas)
         guard status.needsMigration else { return }
         if case .behind(let names) = status {
@@ -21,32 +21,6 @@ extension FleetStore {
 }
 
 extension FleetConfiguration {
-    /// Logs a warning when the process is ready, if features are off whose schemas are in the database. That is the only sign that
-    /// other processes may have another list.
-    package func warnAboutFeaturesOff(_ store: FleetStore, at start: ProcessStart) {
-        let (off, logger) = (features.off, self.logger)
-        if off.isEmpty { return }
-        start.whenReady { _ in
-            Task {
-                var names: [String] = []
-                for feature in off {
-                    // `try?`: only this warning depends on the answer.
-                    guard let schema = feature.schema, let status = try? await store.schemaStatus([schema]) else {
-                        continue
-                    }
-                    if !status.needsMigration { names.append(feature.name) }
-                }
-                if names.isEmpty { return }
-                let list = names.joined(separator: ", ")
-                logger.warning(
-                    """
-                    features.off lists features whose tables are in the database: \(list). This process runs none of their \
-                    routes or periodic tasks. If other processes have them on, jobs can get stuck: use the same list everywhere
-                    """)
-            }
-        }
-    }
-
     /// Like ``withStore(_:connections:statementTimeout:_:)``, but checks the schema first.
     package func withMigratedStore<Value: Sendable>(
         _ applicationName: String, _ body: @Sendable (FleetStore) async throws -> Value

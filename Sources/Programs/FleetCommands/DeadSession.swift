@@ -56,9 +56,8 @@ struct DeadSession: Sendable {
         _ body: @escaping @Sendable (DeadSession) async throws -> Value
     ) async throws -> Value {
         let amqp = try settings.amqp(name)
-        return try await settings.withStore(name) { store in
-            try await store.requireSchema()
-            return try await AMQPSession.withConnection(amqp) { broker in
+        return try await settings.withMigratedStore(name) { store in
+            try await AMQPSession.withConnection(amqp) { broker in
                 try await body(DeadSession(settings: settings, store: store, broker: broker))
             }
         }

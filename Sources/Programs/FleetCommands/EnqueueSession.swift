@@ -68,11 +68,9 @@ package struct EnqueueSession: Sendable {
         withResults: Bool = false
     ) async throws -> [EnqueueReport] {
         let unknown = try await self.refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
-        let features = configuration.features
-        let off = features.offSubsystems
+        let off = configuration.features.refusedSubsystems
         var refusals = documents.map { document -> EnqueueReport? in
-            let subsystem = document.job.type.subsystem
-            if off[subsystem] != nil, let refusal = features.refusal(ofSubsystem: subsystem) {
+            if let refusal = off[document.job.type.subsystem] {
                 return EnqueueReport(status: "invalid", message: refusal)
             }
             return unknown[document.job.type].flatMap {

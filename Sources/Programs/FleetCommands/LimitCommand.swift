@@ -47,9 +47,8 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let limits = try await settings.load().withStore("gaia limit list") { store in
-                    try await store.requireSchema()
-                    return try await store.limits()
+                let limits = try await settings.load().withMigratedStore("gaia limit list") { store in
+                    try await store.limits()
                 }
                 if json { return Terminal.print(try Terminal.json(limits.map(LimitView.init))) }
                 if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
@@ -110,8 +109,8 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withStore("gaia limit set") { [name, rate, burst, concurrency] store in
-                    try await store.requireSchema()
+                try await settings.load().withMigratedStore("gaia limit set") {
+                    [name, rate, burst, concurrency] store in
                     try await store.setLimit(
                         name, rate: rate?.value, burst: burst, concurrency: concurrency.map { Int($0.value) })
                     let rules = try await store.limitRules().rules
@@ -136,8 +135,7 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withStore("gaia limit remove") { [name] store in
-                    try await store.requireSchema()
+                try await settings.load().withMigratedStore("gaia limit remove") { [name] store in
                     guard try await store.removeLimit(name) else {
                         throw ProcessFailure(.notFound, "there is no limit '\(name)'; to see all: gaia limit list")
                     }
@@ -173,8 +171,7 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withStore("gaia limit close") { [name, seconds, reason] store in
-                    try await store.requireSchema()
+                try await settings.load().withMigratedStore("gaia limit close") { [name, seconds, reason] store in
                     try await store.closeLimits([(name, .seconds(seconds))], reason: reason)
                     let until = try await store.limits().first { ExactText($0.name) == ExactText(name) }?.closedUntil
                     Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
@@ -193,8 +190,7 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withStore("gaia limit open") { [name] store in
-                    try await store.requireSchema()
+                try await settings.load().withMigratedStore("gaia limit open") { [name] store in
                     guard try await store.openLimit(name) else {
                         throw ProcessFailure(.notFound, "'\(name)' is not closed; to see closed names: gaia limit list")
                     }

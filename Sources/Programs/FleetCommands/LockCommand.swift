@@ -23,9 +23,8 @@ struct LockCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let locks = try await settings.load().withStore("gaia lock list") { store in
-                    try await store.requireSchema()
-                    return try await store.locks()
+                let locks = try await settings.load().withMigratedStore("gaia lock list") { store in
+                    try await store.locks()
                 }
                 if json { return Terminal.print(try Terminal.json(locks.map(LockView.init))) }
                 if locks.isEmpty { return Terminal.print("no locks are held") }
@@ -63,8 +62,7 @@ struct LockCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let taken = try await settings.load().withStore("gaia lock release") { [name, token] store in
-                    try await store.requireSchema()
+                let taken = try await settings.load().withMigratedStore("gaia lock release") { [name, token] store in
                     if let taken = try await store.forceLock(name, token: token) { return taken }
                     guard let held = try await store.locks(named: name).first else {
                         throw ProcessFailure(.notFound, "the lock '\(name)' is not held; to see all: gaia lock list")

@@ -85,11 +85,11 @@ struct DispatcherCommand: AsyncParsableCommand {
                 monitor.stage = .serving
                 StartUpCode.release()
             }
-            loaded.warnAboutFeaturesOff(dispatcher.store, at: start)
             registry.collect(dispatcher.metrics)
             monitor.add(dispatcher.health)
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
-            var services: [any Service] = exporter.map { [$0, dispatcher] } ?? [dispatcher]
+            var services: [any Service] = exporter.map { [$0] } ?? []
+            services += [FeaturesOffWarning(loaded, dispatcher.store, start), dispatcher]
             services += try FleetProcess("dispatcher", configuration.name, loaded, dispatcher.store, start).services()
             let pages = ProfilePages.all(dispatcher: dispatcher)
             if let admin = try loaded.admin("dispatcher", configuration.name, registry, monitor, pages: pages) {

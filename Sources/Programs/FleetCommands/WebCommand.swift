@@ -37,13 +37,13 @@ struct WebCommand: AsyncParsableCommand {
                 monitor.stage = .serving
                 StartUpCode.release()
             }
-            loaded.warnAboutFeaturesOff(web.store, at: start)
             registry.collect(web.metrics)
             monitor.add(web.health)
             let admin = try loaded.admin("web", configuration.name, registry, monitor, pages: ProfilePages.all())
             let beside = try FleetProcess("web", configuration.name, loaded, web.store, start).services()
             // Services shut down in reverse order. The exporter must be last, because the others create spans until they end.
             var services: [any Service] = exporter.map { [$0] } ?? []
+            services.append(FeaturesOffWarning(loaded, web.store, start))
             services += web.services + beside
             if let admin { services.append(admin) }
             try await serve(services, logger: loaded.logger)

@@ -107,6 +107,7 @@ struct FeatureTests {
             if let schema = Self.all.compactMap(\.schema).first {
                 let output = try await whole.refuse("status", saying: "features.off")
                 #expect(output.contains("no current schema for \(schema.name)"), "\(output)")
+                try await whole.refuse("lock", "list", saying: "no current schema for \(schema.name)")
             }
 
             try await whole.run("migrate")
@@ -123,6 +124,24 @@ struct FeatureTests {
             try await bare.refuse("token", "add", "a", "--service", "shop", saying: "features.off")
             try await Commands(place, off: Self.withDependents("jobs-api"))
                 .refuse("route", "add", "/a", "--job", "gaia.noop.v1", saying: "features.off")
+        }
+    }
+
+    @Test("If a feature was on and is now off, the dispatcher warns about its tables, and HTTP refuses its jobs")
+    func wasOn() async throws {
+        guard let feature = Self.all.first(where: { $0.schema != nil && !$0.jobTypes.isEmpty }) else { return }
+        let job = #"{"type": "\#(feature.jobTypes[0].type.name)", "key": "a", "payload": {}}"#
+        let reason = "needs the feature \(feature.name)"
+        try await Isolated.use { place in
+            let fleet = Commands(place, off: Self.withDependents(feature.name))
+            try await fleet.serving(logging: "whose tables are in the database: \(feature.name)") { _, url in
+                try await HTTPClient.use { http in
+                    let one = try await http.send("POST", url + "/v1/jobs", body: job)
+                    #expect(one.isProblem(422, reason), "\(one)")
+                    let many = try await http.send("POST", url + "/v1/jobs", body: #"{"jobs": [\#(job)]}"#)
+                    #expect(many.status == 207 && many.text.contains(reason), "\(many)")
+                }
+            }
         }
     }
 
@@ -160,11 +179,14 @@ private struct Commands {
     }
 
     /// Runs `body` with the address of `gaia web`, while a dispatcher leads. Neither must miss a table.
-    func serving(_ body: (ProgramGroup, String) async throws -> Void) async throws {
+    ///
+    /// - Parameter text: what the dispatcher must log.
+    func serving(logging text: String? = nil, _ body: (ProgramGroup, String) async throws -> Void) async throws {
         try await ProgramGroup.use(environment: environment) { programs in
             let dispatcher = try await programs.serve("dispatcher", "dispatcher")
             let web = try await HTTPFleet.serve(programs, "web")
             #expect(try await dispatcher.awaitOutput(containing: " leads", within: testTimeout))
+            if let text { #expect(try await dispatcher.awaitOutput(containing: text, within: testTimeout)) }
             try await body(programs, web.url)
             for process in [dispatcher, web.process] {
                 #expect(!process.capturedOutput.contains("does not exist"), "\(process.capturedOutput)")
