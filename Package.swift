@@ -155,7 +155,7 @@ let featureTargets: [Target] = [
         texts: ["openapi.json", "haproxy.cfg", "Queries", "Schema"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
-    features.library("DashboardFeature", feature + ["FleetDoctor"]),
+    features.library("DashboardFeature", feature + ["FleetDoctor"], texts: ["Pages/Assets"]),
     features.tests("DashboardTests", ["FleetChaos", "WebTestKit"]),
 
     features.library(

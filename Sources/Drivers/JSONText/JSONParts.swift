@@ -1,83 +1,57 @@
-import Glibc
-
-/// Finds the parts of an object or array in one pass. It expects valid JSON and does not check it, but no input can make it read
-/// out of bounds or recurse.
+/// Finds the parts of an object or array in one pass.
 package enum JSONParts {
     /// Calls `visit` with each part: the name with its quotes (empty in an array), and the value.
     ///
-    /// - Returns: false if the container is of the other kind, or not complete.
+    /// - Returns: false if the container is of the other kind, or not valid JSON. The parts before a flaw are still visited.
     package static func split(
         _ buffer: UnsafeBufferPointer<UInt8>, _ range: Range<Int>, isObject: Bool,
         _ visit: (_ name: Range<Int>, _ value: Range<Int>) -> Void
     ) -> Bool {
-        let end = range.upperBound
-        var index = skipSpaces(buffer, range.lowerBound, end)
-        guard index < end, buffer[index] == UInt8(ascii: isObject ? "{" : "[") else { return false }
-        index = skipSpaces(buffer, index + 1, end)
-        while index < end, buffer[index] != UInt8(ascii: isObject ? "}" : "]") {
-            var name = index..<index
-            if isObject {
-                guard buffer[index] == UInt8(ascii: "\""), let nameEnd = stringEnd(buffer, index, end) else {
-                    return false
-                }
-                name = index..<nameEnd
-                index = skipSpaces(buffer, nameEnd, end)
-                guard index < end, buffer[index] == UInt8(ascii: ":") else { return false }
-                index = skipSpaces(buffer, index + 1, end)
-            }
-            guard let valueEnd = valueEnd(buffer, index, end) else { return false }
-            visit(name, index..<valueEnd)
-            index = skipSpaces(buffer, valueEnd, end)
-            if index < end, buffer[index] == UInt8(ascii: ",") { index = skipSpaces(buffer, index + 1, end) }
-        }
-        return index < end
+        guard let base = buffer.baseAddress else { return false }
+        var scanner = JSONScanner(PartSink(base: base), depthMax: .max)
+        let isWhole = (try? scanner.feed(UnsafeBufferPointer(rebasing: buffer[range]))) ?? false
+        guard scanner.sink.container == (isObject ? .object : .array) else { return false }
+        for part in scanner.sink.parts { visit(part.name, part.value) }
+        return isWhole
+    }
+}
+
+private struct PartSink: JSONSink {
+    struct Failure: Error {}
+
+    let base: UnsafePointer<UInt8>
+    var parts: [(name: Range<Int>, value: Range<Int>)] = []
+    /// The kind of the outermost value.
+    var container: JSONKind?
+    /// The number of open values.
+    var depth = 0
+    var name = 0..<0
+    /// Where the current name or value of a part starts; negative until its first byte arrives.
+    var start = 0
+    /// Where the last text ended.
+    var end = 0
+
+    var wantsText: Bool { true }
+    var isSatisfied: Bool { container != nil && depth == 0 }
+    static func failure(_ flaw: JSONFlaw) -> Failure { Failure() }
+
+    mutating func beginKey() { if depth == 1 { start = -1 } }
+    mutating func endKey() { if depth == 1 { name = start..<end } }
+
+    mutating func beginValue(_ kind: JSONKind) {
+        if depth == 0 { container = kind }
+        if depth == 1 { start = -1 }
+        depth += 1
     }
 
-    private static func skipSpaces(_ buffer: UnsafeBufferPointer<UInt8>, _ start: Int, _ end: Int) -> Int {
-        var index = start
-        while index < end, buffer[index] <= 0x20 { index += 1 }
-        return index
+    mutating func endValue(_ kind: JSONKind) throws(Failure) {
+        depth -= 1
+        if depth == 1 { parts.append((name, start..<end)) }
     }
 
-    /// The index after the closing quote of the string that starts at `start`.
-    private static func stringEnd(_ buffer: UnsafeBufferPointer<UInt8>, _ start: Int, _ end: Int) -> Int? {
-        guard let base = buffer.baseAddress else { return nil }
-        var position = start + 1
-        while position < end, let quote = memchr(base + position, 0x22, end - position) {
-            let index = base.distance(to: quote.assumingMemoryBound(to: UInt8.self))
-            var before = index
-            while before > start + 1, buffer[before - 1] == UInt8(ascii: "\\") { before -= 1 }
-            // After an odd number of backslashes, a quote belongs to the string.
-            if (index - before) % 2 == 0 { return index + 1 }
-            position = index + 1
-        }
-        return nil
-    }
-
-    private static func valueEnd(_ buffer: UnsafeBufferPointer<UInt8>, _ start: Int, _ end: Int) -> Int? {
-        guard start < end else { return nil }
-        if buffer[start] == UInt8(ascii: "\"") { return stringEnd(buffer, start, end) }
-        var index = start
-        var depth = 0
-        while index < end {
-            switch buffer[index] {
-            case UInt8(ascii: "\""):
-                guard let next = stringEnd(buffer, index, end) else { return nil }
-                index = next
-                continue
-            case UInt8(ascii: "{"), UInt8(ascii: "["):
-                depth += 1
-            case UInt8(ascii: "}"), UInt8(ascii: "]"):
-                // This ends the enclosing object, and so a number or literal before it.
-                if depth == 0 { return index > start ? index : nil }
-                depth -= 1
-                if depth == 0 { return index + 1 }
-            case UInt8(ascii: ","), 0...0x20:
-                if depth == 0 { return index > start ? index : nil }
-            default: break
-            }
-            index += 1
-        }
-        return nil
+    mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) throws(Failure) {
+        guard let first = bytes.baseAddress else { return }
+        if start < 0 { start = first - base }
+        end = first - base + bytes.count
     }
 }

@@ -1,7 +1,7 @@
 import JSONText
 
-/// Splits the text of a ``RawJSON`` into its parts without decoding them. If the text is not valid JSON, the parts are
-/// meaningless, but never out of bounds.
+/// Splits the text of a ``RawJSON`` into its parts without decoding them. If the text is not valid JSON, the parts end at
+/// the flaw.
 enum JSONSlices {
     typealias Text = Substring.UTF8View
 

@@ -78,33 +78,48 @@ public struct RawJSON: Sendable, Hashable, CustomStringConvertible {
         return try RawJSON("{" + members.map { String(Substring($0.whole)) }.joined(separator: ",") + "}")
     }
 
-    /// The text with line breaks and indentation, for people.
+    /// The text with line breaks and indentation, for people. If it is not valid JSON, it stays as it is.
     package var indented: String {
-        var output: [UInt8] = []
-        var depth = 0
-        var (isInString, isEscaped, isAfterOpening) = (false, false, false)
-        func line() -> [UInt8] { [UInt8(ascii: "\n")] + Array(repeating: UInt8(ascii: " "), count: 2 * depth) }
-        for byte in text.utf8 {
-            if isInString {
-                isInString = isEscaped || byte != UInt8(ascii: "\"")
-                isEscaped = !isEscaped && byte == UInt8(ascii: "\\")
-                output.append(byte)
-                continue
-            }
-            if byte == 0x20 || (0x09...0x0D).contains(byte) { continue }
-            let isClosing = byte == UInt8(ascii: "}") || byte == UInt8(ascii: "]")
-            if isClosing { depth -= 1 }
-            if isAfterOpening != isClosing { output += line() }
-            output.append(byte)
-            isAfterOpening = byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[")
-            switch byte {
-            case UInt8(ascii: "\""): isInString = true
-            case UInt8(ascii: "{"), UInt8(ascii: "["): depth += 1
-            case UInt8(ascii: ","): output += line()
-            case UInt8(ascii: ":"): output.append(UInt8(ascii: " "))
-            default: break
-            }
+        var (scanner, text) = (JSONScanner(Indentation(), depthMax: .max), text)
+        let isValid = try? text.withUTF8 { bytes in
+            _ = try scanner.feed(bytes)
+            try scanner.finish()
+            return true
         }
-        return String(decoding: output, as: UTF8.self)
+        return isValid == true ? String(decoding: scanner.sink.output, as: UTF8.self) : text
+    }
+}
+
+private struct Indentation: JSONSink {
+    struct Failure: Error {}
+
+    var output: [UInt8] = []
+    var depth = 0
+    var (isInString, isAfterOpening) = (false, false)
+
+    var wantsText: Bool { true }
+    var isSatisfied: Bool { false }
+    static func failure(_ flaw: JSONFlaw) -> Failure { Failure() }
+
+    mutating func beginKey() { isInString = true }
+    mutating func endKey() { isInString = false }
+    mutating func beginValue(_ kind: JSONKind) { isInString = kind == .string }
+    mutating func endValue(_ kind: JSONKind) throws(Failure) { isInString = false }
+
+    mutating func text(_ bytes: UnsafeBufferPointer<UInt8>) throws(Failure) {
+        // Punctuation arrives one byte at a time.
+        let mark = isInString ? nil : bytes.first.map { Unicode.Scalar($0) }
+        let isClosing = mark == "}" || mark == "]"
+        if isClosing { depth -= 1 }
+        if isAfterOpening != isClosing { breakLine() }
+        output += bytes
+        isAfterOpening = mark == "{" || mark == "["
+        if isAfterOpening { depth += 1 }
+        if mark == "," { breakLine() }
+        if mark == ":" { output.append(UInt8(ascii: " ")) }
+    }
+
+    private mutating func breakLine() {
+        output += [UInt8(ascii: "\n")] + repeatElement(UInt8(ascii: " "), count: 2 * depth)
     }
 }

@@ -32,7 +32,7 @@ package final class Site: Pages, Service {
     /// In the order of the menu.
     let routes: [PageRoute]
     /// A hash of all assets. It is part of their addresses, so browsers can keep them.
-    let version: String
+    package let version: String
     /// Types and subsystems whose payloads, results and error messages only operators can see.
     let privateTypes: [String]
     private let assets: [String: Asset]

@@ -125,7 +125,7 @@ extension DashboardPages {
         guard showsEvents, site.events != nil else { return "" }
         return .section(
             "Job events", aside: "<span id='events-state' data-keep></span>",
-            "<ol id='events' data-token='/live-token' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
+            "<ol id='events' data-token='/live-token' data-script='/events.js?v=\(site.version)' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
         )
     }
 

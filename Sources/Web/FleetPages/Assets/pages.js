@@ -1,8 +1,7 @@
-// Adds refreshes, dialogs, keys and live events to pages that also work without it. The server renders everything else.
+// Adds refreshes, dialogs, keys and events to pages that also work without it. The server renders everything else.
 
 const TIMEOUT_MS = 30000;
 const PING_SECONDS = 5;
-const EVENTS_MAX = 6;
 
 const $ = (selector, root = document) => root.querySelector(selector);
 const element = (name, properties) => Object.assign(document.createElement(name), properties);
@@ -11,8 +10,8 @@ const main = $("main"), dialog = $("dialog"), connection = $("#connection");
 const eventModule = document.body.dataset.events;
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 const mainOf = (html) => $("main", parse(html));
-// On a page with a script of its own: what its `start` returned, and the state of its live connection.
-let extension, liveState = "live";
+// On a page with a script of its own: what its `start` returned, and the state of its connection for events.
+let extension, eventState = "live";
 
 // Refreshing
 
@@ -52,15 +51,15 @@ const isSelecting = () => !extension && !getSelection().isCollapsed && main.cont
 
 async function load() {
   // A page that does not refresh still shows whether the server is there.
-  const isLive = main.dataset.refresh > 0;
+  const refreshes = main.dataset.refresh > 0;
   const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
-  const response = await fetch(isLive ? location.href : "/healthz", {signal});
+  const response = await fetch(refreshes ? location.href : "/healthz", {signal});
   if (response.redirected) return location.assign(response.url);
   const next = mainOf(await response.text());
   fault = response.ok ? undefined : response.status === 503 && next ? "No database" : `Error ${response.status}`;
   // Such a page has gone, or an error page gives way to one.
   if (next && (extension ? response.status === 404 : $("#extension", next.ownerDocument))) return location.reload();
-  if (fault || !isLive || isSelecting()) return;
+  if (fault || !refreshes || isSelecting()) return;
   const focused = document.activeElement;
   showAges(next);
   extension?.prepare(next);
@@ -114,8 +113,8 @@ function showConnection() {
     : !interval ? ["note", "Connected"]
     : isSelecting() ? ["note", "Paused"]
     : age > interval + 4 ? ["warning", "Stale"]
-    : liveState === "connecting" ? ["note", "Connecting"]
-    : liveState !== "live" ? ["warning", "Delayed"] : ["good", "Live"];
+    : eventState === "connecting" ? ["note", "Connecting"]
+    : eventState !== "live" ? ["warning", "Delayed"] : ["good", "Live"];
   connection.className = `badge ${tone}`;
   connection.textContent = `${word} · ${span(age)} old`;
 }
@@ -179,19 +178,9 @@ function press(event) {
   keys[event.key]();
 }
 
-// Job events
+// Events
 
-function eventItem(kind, tone, {job, key, error, message}) {
-  const id = `${String(job).split(".")[0]}/${key}`, item = element("li");
-  item.append(
-    element("span", {className: `badge ${tone}`, textContent: kind}),
-    element("a", {href: kind === "rejected" ? "/messages" : `/job?${new URLSearchParams({id})}`, textContent: key}),
-    element("small", {textContent: error?.message ?? message ?? job}),
-    element("time", {dateTime: new Date().toISOString()}));
-  return item;
-}
-
-async function connectLive(tokenAddress, onState) {
+async function connectEvents(tokenAddress, onState) {
   const {connect} = await import(eventModule);
   return connect({
     async token() {
@@ -201,22 +190,6 @@ async function connectLive(tokenAddress, onState) {
     },
     onState,
   });
-}
-
-async function followEvents(list) {
-  const live = await connectLive(list.dataset.token, (state) => $("#events-state").textContent = state);
-  // Thousands can arrive each second. Only the last ones are drawn, and not while somebody is about to click.
-  let pending = [];
-  const tones = {retrying: "warning", indeterminate: "warning", discarded: "bad", rejected: "bad", cancelled: "note"};
-  for (const [kind, tone] of Object.entries(tones)) {
-    live.subscribe(`job.${kind}`, ({data}) => pending = [[kind, tone, data.data ?? data], ...pending].slice(0, EVENTS_MAX));
-  }
-  setInterval(() => {
-    if (!pending.length || list.matches(":has(a:hover), :focus-within") || isSelecting()) return;
-    list.prepend(...pending.splice(0).map((event) => eventItem(...event)));
-    while (list.children.length > EVENTS_MAX) list.lastChild.remove();
-    showAges(list);
-  }, 250);
 }
 
 // Start
@@ -242,9 +215,9 @@ addEventListener("hashchange", () => location.hash.startsWith("#token=") && loca
 if (fragment === "#further" && !$("tbody") && $("[rel=next]")) location.replace($("[rel=next]").href);
 
 if ($("#extension")) {
-  liveState = eventModule && $("#feed") ? "connecting" : "live";
+  eventState = eventModule && $("#feed") ? "connecting" : "live";
   const onState = (state) => {
-    liveState = state;
+    eventState = state;
     showConnection();
     if (state !== "live") return;
     // A request from before the outage may never get an answer.
@@ -253,7 +226,7 @@ if ($("#extension")) {
   };
   // If this fails, the next refresh reloads the page.
   await import($("#extension").href.replace(".css?", ".js?"))
-    .then(({start}) => extension = start({$, element, refresh, connectLive: eventModule ? connectLive : undefined, onState}), console.warn);
+    .then(({start}) => extension = start({$, element, refresh, connectEvents: eventModule ? connectEvents : undefined, onState}), console.warn);
 }
 
 if (connection) {
@@ -266,5 +239,8 @@ if (connection) {
   addEventListener("keydown", press);
   document.addEventListener("visibilitychange", refreshIfVisible);
   $("nav").scrollLeft = ($("[aria-current]")?.offsetLeft ?? 0) - innerWidth / 3;
-  if ($("#events")) followEvents($("#events"));
+  // A part of a page can have a script too. It needs `data-keep`, so that a refresh leaves it alone.
+  for (const part of main.querySelectorAll("[data-script]")) {
+    import(part.dataset.script).then(({start}) => start(part, {$, element, connectEvents, isSelecting, showAges})).catch(console.warn);
+  }
 }

@@ -17,7 +17,7 @@ function showClocks(root) {
   }
 }
 
-export function start({$, element, refresh, connectLive, onState}) {
+export function start({$, element, refresh, connectEvents, onState}) {
   const feed = $("#feed"), title = document.title, movedAt = new WeakMap();
   const outcome = $("#outcome") ?? element("div", {id: "outcome", role: "status"});
   const announcement = element("div", {id: "announcement", role: "status"});
@@ -94,7 +94,7 @@ export function start({$, element, refresh, connectLive, onState}) {
       event.preventDefault();
       showOutcome(element("div", {className: "notice warning", textContent: "The list has just changed. Check the name and tap again."}));
     });
-    connectLive?.(`/class-token?${new URLSearchParams({class: feed.dataset.class})}`, onState)
+    connectEvents?.(`/class-token?${new URLSearchParams({class: feed.dataset.class})}`, onState)
       .then((live) => live.subscribe(`class.${feed.dataset.class}.#`, onEvent, {onGap: refresh}));
   }
   return {prepare, answered};

@@ -4,8 +4,8 @@ import FleetTestKit
 import PostgresClient
 import Testing
 
-@Suite("What the dashboard asks the ledger")
-struct DashboardStoreTests {
+@Suite("Searches and decisions of operators")
+struct OperatorRequestTests {
     @Test("A search without time makes one step, and its cursors lead to every match once")
     func search() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
