@@ -95,9 +95,8 @@ import Testing
                 let events = EventLog()
                 let subscriptions = ["q", "other"].map { AMQPSubscription(queue: $0, prefetch: 10) }
                 try await withConsumer(limited, subscriptions, topology: topology, events: events) { consumer in
-                    try await eventually("the consumer to subscribe") {
-                        try await status("q", configuration)?.consumers == 1
-                    }
+                    // The broker counts the first subscription earlier, while a refused login would still end the consumer.
+                    #expect(try await events.has { if case .connected = $0 { true } else { false } })
                     // Deleting the user closes its connections. The new connection has the new permissions.
                     try await SharedBroker.ask("DELETE", "/api/users/\(limited.user)")
                     #expect(try await events.has(isRefused(.credentialsRefused)))
