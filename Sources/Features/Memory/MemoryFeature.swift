@@ -13,6 +13,7 @@ import PostgresClient
 /// What applications remember about their users.
 package struct MemoryFeature: Feature, BehindGateway {
     package let name = "memory"
+    package let commandGroup = "Tutoring"
     package let schema: Schema? = .memory
     package let settings: [any SettingGroup.Type] = [MemorySettings.self]
     package let subsystems = [

@@ -1,4 +1,3 @@
-import ArgumentParser
 import FleetConfiguration
 import FleetDispatcher
 import FleetHost
@@ -15,7 +14,6 @@ package struct PullWorkersFeature: Feature {
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
         functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
-    package let commands: [any ParsableCommand.Type] = [SubsystemCommand.self]
     package let webURLVariables = ["GAIA_PULL_URL"]
 
     package init() {}

@@ -8,6 +8,7 @@ import PullWorkersFeature
 /// AI coding sessions that take tasks.
 package struct SessionsFeature: PullSubsystemFeature {
     package let name = "sessions"
+    package let commandGroup = "Tutoring"
     package let requires = ["pull-workers"]
     package let schema: Schema? = Schema(
         name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_functions_sql])

@@ -15,8 +15,8 @@ struct ClassroomDemo: Demo {
             lesson. Three begin to struggle in the first minute, and others later. They do not react to your help.
             """)
 
-    @Option(name: .long, help: "Stop after this time. Without it, the demo runs until Ctrl-C.")
-    var seconds: Int?
+    @Option(name: .customLong("for"), duration: "Stop after this time. Without it, the demo runs until Ctrl-C.")
+    var length: Duration?
 
     private static let classID = "7b"
     private static let names = """
@@ -29,10 +29,6 @@ struct ClassroomDemo: Demo {
         "Jonas": (4, [.error, .hint, .hint, .error, .hint, .hint, .error, .hint]),
         "Priya": (10, [.attempt, .error, .undo, .error, .help]),
     ]
-
-    func validate() throws {
-        if !(1...86_400).contains(seconds ?? 1) { throw ValidationError("--seconds must be from 1 to 86400") }
-    }
 
     func run(in fleet: DemoFleet) async throws {
         let (teacher, token) = ("teacher", AccessSecret.random())
@@ -60,7 +56,7 @@ struct ClassroomDemo: Demo {
 
             """)
         var (lessons, printed) = (1, Int64(0))
-        while Date().timeIntervalSince(begin) < seconds.map(Double.init) ?? .infinity {
+        while Date().timeIntervalSince(begin) < length.map({ $0 / .seconds(1) }) ?? .infinity {
             try await Task.sleep(for: .milliseconds(500))
             if due.isEmpty {
                 lessons += 1

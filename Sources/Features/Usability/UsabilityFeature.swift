@@ -9,6 +9,7 @@ import FleetStore
 /// Finds learners who struggle, and shows them to their teacher.
 package struct UsabilityFeature: Feature {
     package let name = "usability"
+    package let commandGroup = "Tutoring"
     package let schema: Schema? = .usability
     package let settings: [any SettingGroup.Type] = [UsabilitySettings.self]
     package let subsystems = [

@@ -33,6 +33,8 @@ package protocol Feature: Sendable {
     /// Its tables and functions. `gaia migrate` applies them after those of the features before it.
     var schema: Schema? { get }
     var settings: [any SettingGroup.Type] { get }
+    /// The heading of its commands in `gaia help`; by default its name. Several features can share one.
+    var commandGroup: String { get }
     /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
     var commands: [any ParsableCommand.Type] { get }
     /// Subcommands of `gaia token`.
@@ -81,6 +83,7 @@ package protocol Feature: Sendable {
 
 extension Feature {
     package var requires: [String] { [] }
+    package var commandGroup: String { name }
     package var schema: Schema? { nil }
     package var settings: [any SettingGroup.Type] { [] }
     package var commands: [any ParsableCommand.Type] { [] }

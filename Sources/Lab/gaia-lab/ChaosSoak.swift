@@ -20,8 +20,8 @@ extension ChaosCommand {
                 """)
 
         @OptionGroup var fleet: FleetOptions
-        @Option(name: .long, help: "The length of the run in minutes.")
-        var minutes = 60
+        @Option(name: .customLong("for"), duration: "The length of the run.", in: .seconds(60) ... .seconds(7 * 86_400))
+        var length: Duration = .seconds(3_600)
         @Option(name: .long, help: "The number of jobs per second.")
         var rate = 100
         @Option(
@@ -31,22 +31,19 @@ extension ChaosCommand {
         @Option(name: .long, help: ArgumentHelp("Write the samples to this JSON file.", valueName: "file"))
         var json: String?
 
-        func validate() throws {
-            try checkCounts(minutes, rate)
-            if minutes > 10_080 { throw ValidationError("--minutes must be at most 10080 (a week)") }
-        }
+        func validate() throws { try checkCounts(rate) }
 
         func run() async throws {
             try await report {
                 if let plot { try Plot.prepare(plot) }
                 if let json { try requireWritable(json) }
                 var options = fleet.options()
-                options.jobs = minutes * 60 * rate
+                options.jobs = Int(length.components.seconds) * rate
                 options.faults = []
-                options.length = .seconds(minutes * 60)
+                options.length = length
                 options.hasPoison = false
                 Terminal.error(
-                    "seed \(fleet.seed): \(minutes) min, \(rate) jobs/s, \(fleet.workers) workers, "
+                    "seed \(fleet.seed): \(length.text), \(rate) jobs/s, \(fleet.workers) workers, "
                         + "\(fleet.dispatchers) dispatchers")
                 let result = try await ChaosCommand.perform(options, keep: false)
                 Terminal.print(result.text(verbose: false) + "\n\n" + result.footprint.text)

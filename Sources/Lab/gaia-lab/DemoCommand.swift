@@ -31,14 +31,13 @@ struct DemoCommand: AsyncParsableCommand {
     var jobs = 1_000
     @Option(name: .long, help: "The seed for the HTTP server's errors. The same seed gives the same errors.")
     var seed: UInt64 = 1
-    @Option(name: .long, help: ArgumentHelp("The time limit for all jobs together.", valueName: "seconds"))
-    var timeout = 300
+    @Option(duration: "The time limit for all jobs together.", in: .seconds(1) ... .seconds(86_400))
+    var timeout: Duration = .seconds(300)
     @Flag(name: .long, help: "Keep the servers, the fleet and the dashboard running at the end, until Ctrl-C.")
     var keep = false
 
     func validate() throws {
         if jobs < 10 || jobs > 1_000_000 { throw ValidationError("--jobs must be from 10 to 1,000,000") }
-        if timeout < 1 || timeout > 86_400 { throw ValidationError("--timeout must be from 1 to 86400 seconds") }
     }
 
     func run() async throws {
@@ -92,7 +91,7 @@ struct DemoCommand: AsyncParsableCommand {
             guard let port else { throw ProcessFailure(.internalError, "the demo's HTTP server did not start") }
             let run = DemoRun(
                 loaded, stack: stack, fleet: fleet, target: target, port: port, jobs: jobs,
-                timeout: .seconds(timeout), keep: keep, token: token)
+                timeout: timeout, keep: keep, token: token)
             let result: Result<Bool, any Error>
             do {
                 result = .success(try await run.perform(stages))

@@ -152,7 +152,7 @@ struct AlarmRules {
         }
         add(.bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"))
         {
-            "see gaia cron show \($0), then correct it with gaia cron put"
+            "see gaia cron show \($0), then correct it with gaia cron set"
         }
         let waits = "waited for an earlier job for over an hour"
         add(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)")) {

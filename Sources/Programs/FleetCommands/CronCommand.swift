@@ -13,10 +13,10 @@ struct CronCommand: AsyncParsableCommand {
             Each tick of a schedule creates at most one job, no matter how many dispatchers run. The job's key is \
             cron/NAME/TICK. 'gaia cron show' lists the ticks that created none.
             """,
-        subcommands: [Put.self, List.self, Show.self, Run.self, Pause.self, Resume.self, Remove.self])
+        subcommands: [Set.self, List.self, Show.self, Run.self, Pause.self, Resume.self, Remove.self])
 
-    /// `gaia cron put`
-    struct Put: AsyncParsableCommand {
+    /// `gaia cron set`
+    struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Add or change a schedule.",
             discussion: """
@@ -51,7 +51,7 @@ struct CronCommand: AsyncParsableCommand {
                 let loaded = try settings.load()
                 let schedule = try checked(payloadBytesMax: loaded.shared.payloadBytesMax)
                 try loaded.features.require(subsystems: [schedule.job.type.subsystem])
-                let answer = try await loaded.withMigratedStore("gaia cron put") { store in
+                let answer = try await loaded.withMigratedStore("gaia cron set") { store in
                     if let refusal = try await store.knownTypes().refusal(of: schedule.job.type) {
                         throw ProcessFailure(.usage, "--type: \(refusal)")
                     }

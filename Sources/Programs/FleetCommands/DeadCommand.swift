@@ -90,8 +90,9 @@ struct DeadCommand: AsyncParsableCommand {
         var target: String
         @Option(name: .long, help: "The size of the first wave; 0 runs everything at once.")
         var canary = 1
-        @Option(name: .long, help: "How long to wait for the next job of a wave to succeed, in seconds.")
-        var within = 60
+        @Option(
+            duration: "How long to wait for the next job of a wave to succeed.", in: .seconds(1) ... .seconds(86_400))
+        var within: Duration = .seconds(60)
         @Option(name: .long, help: "A new payload for a single job, as JSON.")
         var payload: String?
         @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
@@ -101,9 +102,6 @@ struct DeadCommand: AsyncParsableCommand {
 
         func validate() throws {
             guard canary >= 0 else { throw ValidationError("--canary must not be negative") }
-            guard (1...86_400).contains(within) else {
-                throw ValidationError("--within must be from 1 to 86400 seconds")
-            }
             if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
         }
 
@@ -112,7 +110,7 @@ struct DeadCommand: AsyncParsableCommand {
                 let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
                 try await DeadSession.use(settings.load()) { [target, canary, within] session in
                     try await session.replay(
-                        DeadTarget(target), canary: canary, within: .seconds(within), change: change)
+                        DeadTarget(target), canary: canary, within: within, change: change)
                 }
             }
         }

@@ -5,21 +5,26 @@ import FleetHost
 ///
 /// The commands of `gaia` that belong to no feature, one file each.
 package enum FleetCommands {
-    /// In the order of `gaia --help`.
-    package static func all(adding features: [any ParsableCommand.Type]) -> [any ParsableCommand.Type] {
-        first + features + last
+    /// In the order of `gaia help`.
+    package static func groups(adding features: [any Feature]) -> [CommandGroup] {
+        var groups = engine
+        for feature in features where !feature.commands.isEmpty {
+            if let index = groups.firstIndex(where: { $0.name == feature.commandGroup }) {
+                groups[index].commands += feature.commands
+            } else {
+                groups.append((feature.commandGroup, feature.commands))
+            }
+        }
+        return groups.map { CommandGroup(name: $0.name, subcommands: $0.commands) }
     }
 
-    private static let first: [any ParsableCommand.Type] = [
-        WorkerCommand.self, DispatcherCommand.self, WebCommand.self, UpCommand.self,
-        EnqueueCommand.self,
-        JobCommand.self,
-        DeadCommand.self, PauseCommand.self, ResumeCommand.self, CronCommand.self, LockCommand.self, LimitCommand.self,
-        TokenCommand.self,
-    ]
-    private static let last: [any ParsableCommand.Type] = [
-        StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self, TypesCommand.self,
-        MigrateCommand.self, TopologyCommand.self, SettingsCommand.self,
+    private static let engine: [(name: String, commands: [any ParsableCommand.Type])] = [
+        ("Process", [UpCommand.self, WorkerCommand.self, DispatcherCommand.self, WebCommand.self]),
+        ("Job", [EnqueueCommand.self, JobCommand.self, DeadCommand.self, CronCommand.self, TypesCommand.self]),
+        ("Control", [PauseCommand.self, ResumeCommand.self, LimitCommand.self, LockCommand.self]),
+        ("Monitoring", [StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self]),
+        ("Access and privacy", [TokenCommand.self]),
+        ("Setup", [MigrateCommand.self, TopologyCommand.self, SubsystemCommand.self, SettingsCommand.self]),
     ]
 
     package static let exitStatuses = """

@@ -3,7 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 
-/// The options of a job, for `gaia enqueue` and `gaia cron put`.
+/// The options of a job, for `gaia enqueue` and `gaia cron set`.
 struct JobOptions: ParsableArguments {
     @Option(name: .long, help: ArgumentHelp("How long the job may take in all, such as 30s or 2h.", valueName: "time"))
     var deadline: String?

@@ -157,22 +157,20 @@ struct LimitCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A name, or a pattern that ends in .* for all matching names.")
         var name: String
-        @Option(name: .customLong("for"), help: "How long, in seconds; at most a day.")
-        var seconds: Double
+        @Option(
+            name: .customLong("for"), duration: "How long; at most a day.", in: .milliseconds(1) ... .seconds(86_400))
+        var length: Duration
         @Option(name: .long, help: "The reason; gaia limit list shows it.")
         var reason = "by an operator"
 
         func validate() throws {
             try LimitCommand.check(name)
-            if !(seconds >= 0.001 && seconds <= 86_400) {
-                throw ValidationError("--for must be from 0.001 to 86400 seconds")
-            }
         }
 
         func run() async throws {
             try await report {
-                try await settings.load().withMigratedStore("gaia limit close") { [name, seconds, reason] store in
-                    try await store.closeLimits([(name, .seconds(seconds))], reason: reason)
+                try await settings.load().withMigratedStore("gaia limit close") { [name, length, reason] store in
+                    try await store.closeLimits([(name, length)], reason: reason)
                     let until = try await store.limits().first { ExactText($0.name) == ExactText(name) }?.closedUntil
                     Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
                 }

@@ -52,8 +52,10 @@ struct ProfileCPUCommand: AsyncParsableCommand {
     @Argument(help: ArgumentHelp("The process's admin listener, or a file of folded stacks.", valueName: "url"))
     var source: String
     @OptionGroup var target: ProfileTarget
-    @Option(name: .long, help: "How long to sample, in seconds.")
-    var seconds = CPUProfile.Request.secondsDefault
+    @Option(
+        name: .customLong("for"), duration: "How long to sample.",
+        in: .seconds(1) ... .seconds(CPUProfile.Request.secondsRange.upperBound))
+    var length: Duration = .seconds(CPUProfile.Request.secondsDefault)
     @Option(name: .long, help: "Samples per second of CPU time, for each thread.")
     var hertz = CPUProfile.Request.hertzDefault
     @Option(name: .long, help: ArgumentHelp("Write a flame graph as SVG.", valueName: "file"))
@@ -62,6 +64,12 @@ struct ProfileCPUCommand: AsyncParsableCommand {
     var folded: String?
     @Option(name: .long, help: "The number of functions to print.")
     var top = 20
+
+    private var seconds: Int { Int(length.components.seconds) }
+
+    func validate() throws {
+        if length != .seconds(seconds) { throw ValidationError("--for must be whole seconds, such as 10s") }
+    }
 
     func run() async throws {
         try await report {

@@ -19,10 +19,10 @@ struct ProfileGrowthCommand: AsyncParsableCommand {
         help: ArgumentHelp("The admin listeners of the processes, or a JSON file of an earlier run.", valueName: "url"))
     var sources: [String]
     @OptionGroup var target: ProfileTarget
-    @Option(name: .long, help: "How long to watch, in minutes.")
-    var minutes = 10.0
-    @Option(name: .long, help: ArgumentHelp("The time between measurements, in seconds.", valueName: "seconds"))
-    var every = 5.0
+    @Option(name: .customLong("for"), duration: "How long to watch.", in: .seconds(3) ... .seconds(7 * 86_400))
+    var length: Duration = .seconds(600)
+    @Option(duration: "The time between measurements.", in: .milliseconds(200) ... .seconds(3_600))
+    var every: Duration = .seconds(5)
     @Option(name: .long, help: ArgumentHelp("Write the report as HTML.", valueName: "file"))
     var output = "growth.html"
 
@@ -30,13 +30,9 @@ struct ProfileGrowthCommand: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            guard (0.05...10_080).contains(minutes), (0.2...3_600).contains(every),
-                minutes * 60 / every <= Self.samplesMax
-            else {
+            guard length / every <= Self.samplesMax else {
                 throw ProcessFailure(
-                    .usage,
-                    "--minutes must be from 0.05 to 10080 and --every from 0.2 to 3600, with at most 100,000 measurements"
-                )
+                    .usage, "that is more than 100,000 measurements; shorten --for, or lengthen --every")
             }
             try requireWritable(output)
             let record: GrowthRecord
@@ -71,7 +67,7 @@ struct ProfileGrowthCommand: AsyncParsableCommand {
             var record = GrowthRecord([])
             for client in clients { record.processes.append(.init(name: try await client.name())) }
             let begin = ContinuousClock.now
-            let end = begin + .seconds(minutes * 60)
+            let end = begin + length
             var next = begin
             while true {
                 for (index, client) in clients.enumerated() {
@@ -80,11 +76,11 @@ struct ProfileGrowthCommand: AsyncParsableCommand {
                         if record.processes[index].samples.isEmpty { throw error }
                     }
                 }
-                next += .seconds(every)
+                next += every
                 if next > end { break }
                 let done = (.now - begin) / (end - begin)
                 Progress.shared.show(
-                    "\(Progress.bar(Int(done * 100), of: 100))  \(String(format: "%.1f", done * minutes)) of \(minutes) minutes"
+                    "\(Progress.bar(Int(done * 100), of: 100))  \((length * done).text) of \(length.text)"
                 )
                 try await Task.sleep(until: next)
             }

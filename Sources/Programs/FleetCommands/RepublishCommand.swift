@@ -24,13 +24,12 @@ extension JobCommand {
         var key: String?
         @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
         var subsystem: String?
-        @Option(name: .long, help: "How many seconds to wait for the workers. (default: 30)")
-        var timeout: Int?
+        @Option(duration: "How long to wait for the workers. (default: 30s)", in: .seconds(1) ... .seconds(86_400))
+        var timeout: Duration?
 
         func validate() throws {
             if key == nil, subsystem != nil { throw ValidationError("--subsystem needs a key") }
             if key != nil, timeout != nil { throw ValidationError("--timeout cannot be used with a key") }
-            if let timeout, !(1...86_400 ~= timeout) { throw ValidationError("--timeout must be 1 to 86400 seconds") }
         }
 
         func run() async throws {
@@ -41,7 +40,7 @@ extension JobCommand {
                     if let key {
                         try await Self.republish(key, subsystem, store)
                     } else {
-                        isComplete = try await Self.compare(store, settings, within: .seconds(timeout ?? 30))
+                        isComplete = try await Self.compare(store, settings, within: timeout ?? .seconds(30))
                     }
                     if try await store.leader()?.leads != true {
                         Terminal.print(

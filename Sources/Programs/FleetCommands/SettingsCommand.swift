@@ -10,12 +10,23 @@ struct SettingsCommand: AsyncParsableCommand {
 
     @Flag(name: .long, help: "Print a settings file with all defaults.")
     var yaml = false
+    @Flag(name: .long, help: "Print JSON.")
+    var json = false
+
+    func validate() throws {
+        if yaml, json { throw ValidationError("give --yaml or --json, not both") }
+    }
 
     func run() async throws {
         if yaml { return Terminal.print(PrintableText(lines: String(Features.ofProgram.settingsFile.dropLast()))) }
-        let rows = FleetConfiguration.descriptions(Features.ofProgram.settings).map {
-            [$0.key, $0.variable, $0.fallback ?? "-", $0.summary]
+        let settings = FleetConfiguration.descriptions(Features.ofProgram.settings)
+        if json {
+            let views: [[String: String?]] = settings.map {
+                ["setting": $0.key, "variable": $0.variable, "default": $0.fallback, "meaning": $0.summary]
+            }
+            return Terminal.print(try Terminal.json(views))
         }
+        let rows = settings.map { [$0.key, $0.variable, $0.fallback ?? "-", $0.summary] }
         Terminal.print(Terminal.table(["setting", "variable", "default", "meaning"], rows))
     }
 }

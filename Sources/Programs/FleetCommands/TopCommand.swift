@@ -19,16 +19,10 @@ struct TopCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Option(name: .long, help: "Seconds between refreshes.")
-    var interval = 1.0
+    @Option(duration: "The time between refreshes.", in: .milliseconds(500) ... .seconds(3_600))
+    var interval: Duration = .seconds(1)
     @Flag(name: .long, help: "Print one frame as plain text and exit; needs no terminal.")
     var once = false
-
-    func validate() throws {
-        guard (0.5...3_600).contains(interval) else {
-            throw ValidationError("--interval must be from 0.5 to 3600 seconds")
-        }
-    }
 
     func run() async throws {
         try await report {
@@ -38,7 +32,7 @@ struct TopCommand: AsyncParsableCommand {
                 amqp: amqp, database: try loaded.database("gaia top"),
                 management: try loaded.management(fallback: amqp), known: loaded.features.subsystems,
                 parts: try loaded.statusParts(),
-                interval: .milliseconds(Int(interval * 1_000)))
+                interval: interval)
             var status: Int32 = 0
             if once {
                 let columns = ProcessInfo.processInfo.environment["COLUMNS"].flatMap(Int.init) ?? 100

@@ -101,7 +101,7 @@ private struct Advice: Sendable {
         "Start one new worker before producers send it.")
     static let typeRemoved = Advice(
         .breaks, "No new worker can run the jobs that wait, or those of old producers and schedules.",
-        "Keep the handler until all of them have ended. Then remove the type: gaia topology remove TYPE")
+        "Keep the handler until all of them have ended. Then remove the type: gaia types remove TYPE")
     static let oldPayloadsRejected = Advice(
         .breaks, "New workers can reject jobs that wait, and jobs of old producers.",
         "Accept the old payloads too, or add a new version of the type and keep the old handler.")

@@ -7,11 +7,11 @@ import FleetStatus
 import FleetStore
 import Foundation
 
-/// `gaia types [list]|check`
+/// `gaia types [list]|check|remove`
 struct TypesCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "types", abstract: "List the job types, print their JSON Schemas, or check changes of them.",
-        subcommands: [List.self, Check.self], defaultSubcommand: List.self)
+        commandName: "types", abstract: "List job types and their JSON Schemas, check changes, or remove a type.",
+        subcommands: [List.self, Check.self, Remove.self], defaultSubcommand: List.self)
 
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -55,6 +55,29 @@ struct TypesCommand: AsyncParsableCommand {
             }
             return
                 "there is no type '\(type)'; available types: \(fleet.types.map(\.type.name).joined(separator: ", "))"
+        }
+    }
+
+    struct Remove: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Remove a type that is no longer used, so that its jobs are refused.",
+            discussion:
+                "A worker that has its handler adds it again when it starts. Exit status 66 if there is no such type.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "A type such as hello.greet.v1.")
+        var type: String
+
+        func run() async throws {
+            try await report {
+                try await settings.load().withMigratedStore("gaia types") { [type] store in
+                    guard try await store.knownTypes().types.contains(type) else {
+                        throw ProcessFailure(.notFound, "there is no type '\(type)'; to see all: gaia types")
+                    }
+                    _ = try await store.forget(type: type)
+                }
+                Terminal.print("\(type) was removed")
+            }
         }
     }
 

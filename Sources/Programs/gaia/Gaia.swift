@@ -21,5 +21,5 @@ struct Gaia: Program {
 
             \(FleetCommands.exitStatuses)
             """,
-        version: FleetModel.version, subcommands: FleetCommands.all(adding: features.all.flatMap(\.commands)))
+        version: FleetModel.version, groupedSubcommands: FleetCommands.groups(adding: features.all))
 }

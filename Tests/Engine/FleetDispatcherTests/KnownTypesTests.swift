@@ -30,7 +30,7 @@ struct KnownTypesTests {
                 #expect(run.status == .exited(1) && run.output.contains("invalid"), "\(run.output)")
                 #expect(run.output.contains(words), "\(run.output)")
             }
-            let cron = try await gaia(fleet, "cron", "put", "n", "--every", "@daily", "--type", type)
+            let cron = try await gaia(fleet, "cron", "set", "n", "--every", "@daily", "--type", type)
             #expect(cron.status == 64 && cron.output.contains(words), "\(cron.output)")
 
             let job = #"{"type": "\#(type)", "key": "k", "payload": {}"#
@@ -114,7 +114,7 @@ struct KnownTypesTests {
             let service = try Program.start(try Program.path("example-service"), [], environment: environment)
             let isReady = try await service.awaitOutput(containing: "serves hello.greet.v1", within: testTimeout)
             #expect(isReady, "\(service.capturedOutput)")
-            let early = try await gaia(fleet, "topology", "remove", "hello")
+            let early = try await gaia(fleet, "subsystem", "remove", "hello")
             #expect(early.status == 65 && early.output.contains("serves it"), "\(early.output)")
             #expect(try await service.stop(grace: testTimeout) == .exited(0))
 
@@ -142,11 +142,11 @@ struct KnownTypesTests {
             let (_, definitions) = try await gaia(fleet, "topology", "definitions")
             #expect(definitions.contains("gaia.jobs.hello.high"))
 
-            #expect(try await gaia(fleet, "topology", "remove", "hello").status == 0)
+            #expect(try await gaia(fleet, "subsystem", "remove", "hello").status == 0)
             #expect(try await fleet.place.ready(in: FleetBroker.jobsQueue("hello")) == nil)
-            #expect(try await gaia(fleet, "topology", "remove", "hello").status == 66)
+            #expect(try await gaia(fleet, "subsystem", "remove", "hello").status == 66)
             #expect(try await !gaia(fleet, "types").output.contains("hello"))
-            #expect(try await gaia(fleet, "topology", "remove", "api").status == 65)
+            #expect(try await gaia(fleet, "subsystem", "remove", "api").status == 65)
         }
     }
 
@@ -158,8 +158,8 @@ struct KnownTypesTests {
             }
             let refused = try await enqueue()
             #expect(refused.status == 1)
-            #expect(refused.output.contains("gaia topology apply --subsystem hello"), "\(refused.output)")
-            #expect(try await gaia(fleet, "topology", "apply", "--subsystem", "hello").status == 0)
+            #expect(refused.output.contains("gaia subsystem add hello"), "\(refused.output)")
+            #expect(try await gaia(fleet, "subsystem", "add", "hello").status == 0)
             #expect(try await enqueue().output.contains("hello/ada queued"))
             #expect(try await fleet.place.ready(in: FleetBroker.jobsQueue("hello")) == 1)
         }

@@ -85,7 +85,7 @@ struct ComparisonTests {
             (fleet: TestFleet) async throws -> Void in
             try await fleet.enqueueBySQL("k", 20)
             try await fleet.awaitJobs([.queued: 19, .running: 1])
-            let run = try await fleet.gaia("job", "republish", "--timeout", "3600")
+            let run = try await fleet.gaia("job", "republish", "--timeout", "1h")
             #expect(run.status == .exited(0) && run.output.contains("gaia.jobs.test: no message is lost"), "\(run)")
             gate.open()
             try await fleet.awaitJobs([.succeeded: 20])
@@ -105,7 +105,7 @@ struct ComparisonTests {
             try await fleet.addWorker([Work.definition(Recorder())])
             run = try await fleet.gaia("job", "explain", "k-1")
             #expect(run.output.contains("a lost message is not replaced"), "\(run)")
-            run = try await fleet.gaia("job", "republish", "--timeout", "3600")
+            run = try await fleet.gaia("job", "republish", "--timeout", "1h")
             #expect(
                 run.output.contains("gaia.jobs.test: 3 without a message") && run.output.contains("no dispatcher"),
                 "\(run)")

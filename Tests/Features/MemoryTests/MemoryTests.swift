@@ -189,7 +189,7 @@ struct MemoryTests {
     @Test("A limit of the fleet holds back the calls to the embedding service")
     func limit() async throws {
         try await Client.use { client in
-            _ = try await client.gaia("limit", "close", "api.host.127.0.0.1", "--for", "3600")
+            _ = try await client.gaia("limit", "close", "api.host.127.0.0.1", "--for", "1h")
             _ = try await client.web.programs.serve("worker", "worker", client.settings)
             _ = try await client.add("cat")
             let throttled = PostgresStatement(

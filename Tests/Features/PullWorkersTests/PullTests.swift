@@ -185,17 +185,19 @@ struct PullTests {
             let swift = WorkerRegistration(name: "s", host: "h", processID: 1, subsystems: ["demo"], slots: 1)
             await #expect(throws: RegistrationRefused.self) { try await pull.store.register(swift, lease: .seconds(9)) }
 
-            try await pull.gaia("subsystem", "add", "demo")
+            #expect(try await pull.gaia("subsystem", "add", "demo", status: 65).contains("subsystem set demo --swift"))
+            #expect(try await pull.store.pullSubsystems().contains { $0.name == "demo" })
+            try await pull.gaia("subsystem", "set", "demo", "--swift")
             let member = try await fleet.addWorker([definition])
             #expect(try await worker.send("complete", job: job).status == 200)
             for key in ["pulled", "offered"] { #expect(try await fleet.mailbox.reply(key).outcome == "succeeded") }
             #expect(recorder.runs.count == 1)
             #expect(try await pull.post("", #"{"name": "n", "host": "h"}"#).json["code"]?.string == "wrong-mode")
-            #expect(try await pull.gaia("subsystem", "add", "demo", "--pull", status: 65).contains(member.name))
+            #expect(try await pull.gaia("subsystem", "set", "demo", "--pull", status: 65).contains(member.name))
 
             try await member.stop()
             try await pull.enqueue("between")
-            try await pull.gaia("subsystem", "add", "demo", "--pull", "--attempts", "7")
+            try await pull.gaia("subsystem", "set", "demo", "--pull", "--attempts", "7")
             #expect(try await worker.claim()["max_attempts"]?.int == 7)
         }
     }

@@ -8,7 +8,7 @@ import Testing
 struct ClassroomDemoTests {
     @Test("The classroom demo prints a link and an alert, and cleans up after Ctrl-C")
     func classroomDemo() async throws {
-        let demo = try Program.start(Program.lab, ["demo", "classroom", "--seconds", "200"])
+        let demo = try Program.start(Program.lab, ["demo", "classroom", "--for", "200s"])
         let hasAlert = try await demo.awaitOutput(containing: "Maya is ", within: testTimeout)
         try demo.signal(SIGINT)
         let status = await demo.exitStatus(within: testTimeout)

@@ -62,6 +62,10 @@ struct FeatureTests {
             let (bare, whole) = (Commands(place, off: Self.all.map(\.name)), Commands(place, off: []))
             try await bare.run("migrate")
             try await bare.run("topology", "apply")
+            try await bare.run("subsystem", "add", "shop")
+            try await bare.refuse("subsystem", "set", "shop", "--pull", saying: "features.off")
+            #expect(try await bare.run("subsystem", "list", "--json").contains(#""shop""#))
+            try await bare.run("subsystem", "remove", "shop")
             var unknownPaths: [String] = []
             try await bare.serving { programs, url in
                 _ = try await programs.serve("worker", "worker", ["GAIA_WORKER_SUBSYSTEMS": "gaia"])
@@ -115,7 +119,7 @@ struct FeatureTests {
             let subsystems =
                 Self.all.flatMap(\.subsystems).map(\.name) + Self.all.flatMap(\.jobTypes).map(\.type.subsystem)
             if let subsystem = subsystems.first {
-                try await bare.refuse("topology", "remove", subsystem, saying: "cannot be removed")
+                try await bare.refuse("subsystem", "remove", subsystem, saying: "cannot be removed")
                 try await bare.refuse("enqueue", "--type", "\(subsystem).any.v1", saying: "features.off")
             }
             if let role = Self.all.flatMap(\.roles).first {

@@ -90,7 +90,7 @@ struct CommandRightsTests {
                 }
             }
             // These commands need two roles at once. The page lists them below the table.
-            for command in ["gaia topology apply --subsystem shop", "gaia topology remove shop"] {
+            for command in ["gaia subsystem add shop", "gaia subsystem remove shop"] {
                 let run = try await bench.run(command, as: "admin", ofLedger: "operator", mayRun: true)
                 #expect(run.status.isSuccess, "\(command): \(run.output)")
             }

@@ -29,13 +29,13 @@ struct CronCommandTests {
         "Ticks without a dispatcher are overdue; then the last one runs, and the others are logged, counted and shown")
     func outage() async throws {
         try await TestFleet.use(definitions: [Work.definition(recorder)]) { fleet in
-            let put = [
-                "cron", "put", "nightly", "--every", "@yearly", "--type", Work.type.name, "--payload", #"{"text":"a"}"#,
+            let set = [
+                "cron", "set", "nightly", "--every", "@yearly", "--type", Work.type.name, "--payload", #"{"text":"a"}"#,
                 "--deadline", "2h", "--attempts", "3", "--backoff", "fixed 5s", "--urgent", "--correlation-id", "c",
             ]
-            try await gaia(fleet, put)
+            try await gaia(fleet, set)
             try await miss(fleet)
-            #expect(try await gaia(fleet, put).contains("unchanged"))
+            #expect(try await gaia(fleet, set).contains("unchanged"))
             #expect(
                 try await gaia(fleet, ["status", "--check"], status: 1).contains("The schedule nightly is overdue"))
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in

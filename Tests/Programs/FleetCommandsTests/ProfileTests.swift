@@ -181,7 +181,7 @@ struct ProfileTests {
                 }
                 let key = "\(directory)/token"
                 let cpu = try await gaia(
-                    "cpu", page.address, "--token-file", key, "--seconds", "2", "--output", "\(directory)/cpu.svg",
+                    "cpu", page.address, "--token-file", key, "--for", "2s", "--output", "\(directory)/cpu.svg",
                     "--folded",
                     "\(directory)/cpu.txt")
                 #expect(

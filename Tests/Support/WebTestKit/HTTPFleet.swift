@@ -30,7 +30,7 @@ package struct HTTPFleet: Sendable {
         isolation: isolated (any Actor)? = #isolation, _ body: (HTTPFleet) async throws -> Void
     ) async throws {
         try await TestFleet.use(workers: workers, definitions: definitions) { fleet in
-            // Like 'gaia topology apply --subsystem', because their workers can start later.
+            // Like 'gaia subsystem add', because their workers can start later.
             try await fleet.store.remember(subsystems: ["gaia", "test"])
             for subsystem in pulled { try await fleet.store.serveByPull(subsystem) }
             try await fleet.addDispatcher(subsystems: ["gaia"]) { $0.poll = .milliseconds(100) }

@@ -13,7 +13,7 @@ extension DashboardPages {
         let shown = Array(found.prefix(Self.schedulesMax))
         let table = HTML.table(
             ["Schedule", "When", "Job", "#Skipped", "#Last", "#Next", ""], shown,
-            empty: "There are no schedules. Add one with <code>gaia cron put</code>."
+            empty: "There are no schedules. Add one with <code>gaia cron set</code>."
         ) { schedule in
             [
                 "<a href='\(address("/schedules", ["name": schedule.name]))'><b>\(schedule.name, max: 200)</b></a>",

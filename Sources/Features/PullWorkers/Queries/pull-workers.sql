@@ -16,11 +16,6 @@ with serving as (
 )
 select name from serving;
 
--- name: subsystemPush
--- Lets Swift workers serve a subsystem. The leader sends its offers back to the broker.
--- $1 name
-delete from gaia.pull_subsystem where name = $1;
-
 -- name: subsystemList
 -- The subsystems that pull workers serve.
 select name, attempts_max, claim_limit_ms, repeatable from gaia.pull_subsystem order by name;

@@ -10,7 +10,7 @@ begin
     lock table gaia.pull_subsystem in share mode;
     select p.name into pulled from gaia.pull_subsystem p where p.name = any (new.subsystems);
     if found then
-        raise exception 'pull workers serve the subsystem %; to switch it to Swift workers: gaia subsystem add %', pulled, pulled
+        raise exception 'pull workers serve the subsystem %; to switch it to Swift workers: gaia subsystem set % --swift', pulled, pulled
             using errcode = 'GA007';
     end if;
     return new;

@@ -34,7 +34,7 @@ begin
     select s into pushed from unnest(wanted.subsystems) s
     where not exists (select from gaia.pull_subsystem p where p.name = s);
     if found then
-        raise exception 'Swift workers serve the subsystem %; to switch it: gaia subsystem add % --pull', pushed, pushed
+        raise exception 'Swift workers serve the subsystem %; to switch it: gaia subsystem set % --pull', pushed, pushed
             using errcode = 'GA007';
     end if;
     if gaia.zone_time(now(), profile ->> 'zone') is null then

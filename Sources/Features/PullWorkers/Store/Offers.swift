@@ -108,10 +108,4 @@ extension FleetStore {
         }
         try await remember(subsystems: [subsystem])
     }
-
-    /// Lets Swift workers serve a subsystem. Pull workers can still complete the jobs that they have.
-    package func serveByPush(_ subsystem: String) async throws {
-        try await remember(subsystems: [subsystem])
-        try await pool.execute(SQL.subsystemPush, [.text(subsystem)])
-    }
 }

@@ -181,7 +181,7 @@ async def leases():
         await sessions(until=lambda found: len(found) == 2)
         await a("finish_task", "has lost its lease", error=True, id="session/two", outcome="succeeded", summary="late")
 
-        await gaia("subsystem", "add", "session", "--pull", "--claim-limit", "1")
+        await gaia("subsystem", "set", "session", "--claim-limit", "1s")
         await a.take()
         await b.take()
         await a("report_progress", "its claim has ended", error=True, id="session/two", note="late")
