@@ -399,8 +399,8 @@ let package = Package(
             "FleetWeb",
             process + hummingbird + [
                 "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
-                "Digests", coreMetrics, tracing,
-            ], texts: ["openapi.json"]),
+                "CurlClient", "Digests", coreMetrics, tracing,
+            ], texts: ["Queries", "Schema", "openapi.json"]),
         web.library(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
             texts: ["Assets"]),

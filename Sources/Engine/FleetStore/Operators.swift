@@ -1,29 +1,5 @@
 import PostgresClient
 
-/// The access token of a person, for the pages of `gaia web`.
-package struct PageUser: Sendable {
-    /// Features can add roles.
-    package struct Role: Sendable, Hashable {
-        /// Can see the fleet, but change nothing.
-        package static let viewer = Role(rawValue: "viewer")
-        package static let `operator` = Role(rawValue: "operator")
-
-        package let rawValue: String
-
-        package init(rawValue: String) { self.rawValue = rawValue }
-    }
-
-    package let id: Int64
-    package let name: String
-    package let role: Role
-    /// The SHA-256 of the secret.
-    package let hash: String
-
-    package init(id: Int64, name: String, role: Role, hash: String) {
-        (self.id, self.name, self.role, self.hash) = (id, name, role, hash)
-    }
-}
-
 /// Something that an operator did on a page.
 package struct OperatorAction: Sendable {
     package let id: Int64
@@ -33,14 +9,6 @@ package struct OperatorAction: Sendable {
 }
 
 extension FleetStore {
-    /// Finds a token by its id or its hash. Tokens of programs are not found.
-    package func pageUser(id: Int64? = nil, hash: String? = nil) async throws -> PageUser? {
-        let values: [PostgresValue] = [id.map { .int64($0) } ?? .null, hash.map { .text($0) } ?? .null]
-        guard let row = try await pool.execute(SQL.tokenPerson, values).first else { return nil }
-        let role = PageUser.Role(rawValue: try row.get("role"))
-        return try PageUser(id: row.get("id"), name: row.get("name"), role: role, hash: row.get("hash"))
-    }
-
     /// Records an action before it happens, and returns its id.
     package func beginAction(_ verb: String, on target: String, by actor: String) async throws -> Int64 {
         try await pool.execute(SQL.actionBegin, [.text(actor), .text(verb), .text(target)]).only().get(0)

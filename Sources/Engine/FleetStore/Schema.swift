@@ -28,9 +28,6 @@ package struct Schema: Sendable {
             EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql,
         ])
 
-    /// What `gaia web` needs besides the engine.
-    package static let web = Schema(name: "web", tables: EmbeddedText.access_tokens_sql)
-
     /// FNV-1a, without indentation, empty lines and lines that are comments. So you can edit those without a migration.
     private static func hash(_ sql: String) -> Int64 {
         var sql = sql

@@ -37,8 +37,8 @@ package protocol Feature: Sendable {
     var commandGroup: String { get }
     /// Subcommands of `gaia`. If the feature is off, they fail when they load the settings.
     var commands: [any ParsableCommand.Type] { get }
-    /// Subcommands of `gaia token`.
-    var tokenCommands: [any ParsableCommand.Type] { get }
+    /// The kinds of grants that its routes and pages need.
+    var grants: [GrantKind] { get }
     /// Subcommands of `gaia-lab demo`.
     var demos: [any Demo.Type] { get }
 
@@ -52,8 +52,6 @@ package protocol Feature: Sendable {
     var metrics: [String: String] { get }
     /// The problems that `gaia doctor` can find in it. Its ``status(_:)`` reports them as alarms.
     var faults: [Fault] { get }
-    /// Roles of people who can open only some of its pages.
-    var roles: [PageRole] { get }
     /// Types and subsystems whose payloads, results and error messages only operators can see on pages. This also holds while the
     /// feature is off, because its jobs stay in the ledger.
     var privateTypes: [String] { get }
@@ -69,10 +67,6 @@ package protocol Feature: Sendable {
 
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
-    /// Whether an access token can be made for the jobs of this subsystem. Throw an error to tell the operator why not.
-    func acceptsTokens(for subsystem: String, _ store: FleetStore) async throws -> Bool
-    /// Whether services register with it, using the tokens of `gaia token add --service`.
-    var registersServices: Bool { get }
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
     func tools(_ context: MCPContext) -> MCPToolSet?
     /// Services that run in each worker, dispatcher and web process. They stop before the process closes its store.
@@ -87,22 +81,19 @@ extension Feature {
     package var schema: Schema? { nil }
     package var settings: [any SettingGroup.Type] { [] }
     package var commands: [any ParsableCommand.Type] { [] }
-    package var tokenCommands: [any ParsableCommand.Type] { [] }
+    package var grants: [GrantKind] { [] }
     package var demos: [any Demo.Type] { [] }
     package var subsystems: [SubsystemFactory] { [] }
     package var jobTypes: [JobDefinition] { [] }
     package var topology: AMQPTopology { AMQPTopology() }
     package var metrics: [String: String] { [:] }
     package var faults: [Fault] { [] }
-    package var roles: [PageRole] { [] }
     package var privateTypes: [String] { [] }
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
     package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
-    package func acceptsTokens(for _: String, _: FleetStore) async throws -> Bool { false }
-    package var registersServices: Bool { false }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }
     package func services(in _: DevelopmentFleet) async throws -> [any Service] { [] }

@@ -85,7 +85,7 @@ package struct Features: Sendable {
 
     /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
     package var settings: [any SettingGroup.Type] {
-        [FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self, PageSettings.self] + builtInSettings
+        [FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self, JWTSettings.self, PageSettings.self] + builtInSettings
             + all.flatMap(\.settings)
     }
 
@@ -111,6 +111,8 @@ package struct Features: Sendable {
 
     /// What `gaia migrate` applies, in this order.
     package var schemas: [Schema] { [.engine, .web] + on.compactMap(\.schema) }
+
+    package var grants: GrantKinds { GrantKinds(on.flatMap(\.grants)) }
 
     /// The subsystems that `gaia worker` can run.
     package var factories: [SubsystemFactory] { (builtIn + on.flatMap(\.subsystems)).sorted { $0.name < $1.name } }

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHTTP
 import FleetObservability
 import FleetStore
+import FleetWeb
 import Glibc
 import Logging
 import ServiceLifecycle
@@ -49,13 +50,13 @@ package final class ProcessStart: Sendable {
 /// The process of `gaia up`, as a feature sees it.
 package struct DevelopmentFleet: Sendable {
     package let settings: FleetConfiguration
-    /// The value of `http.token`, which `gaia up` makes up if it is not set.
-    package let token: BearerToken
+    /// Has a secret, which `gaia up` makes up if none is set.
+    package let jwt: JWTSettings
     package let monitor: HealthMonitor
     package let banner: ReadyBanner
 
-    package init(settings: FleetConfiguration, token: BearerToken, monitor: HealthMonitor, banner: ReadyBanner) {
-        (self.settings, self.token, self.monitor, self.banner) = (settings, token, monitor, banner)
+    package init(settings: FleetConfiguration, jwt: JWTSettings, monitor: HealthMonitor, banner: ReadyBanner) {
+        (self.settings, self.jwt, self.monitor, self.banner) = (settings, jwt, monitor, banner)
     }
 }
 

@@ -13,7 +13,7 @@ extension Program {
     private static func runCommand() async {
         do {
             var command = try parseAsRoot()
-            let owner = features.all.first { ($0.commands + $0.tokenCommands).contains { $0.includes(command) } }
+            let owner = features.all.first { $0.commands.contains { $0.includes(command) } }
             try await SettingsOptions.$featureOfCommand.withValue(owner?.name) {
                 if var command = command as? any AsyncParsableCommand {
                     try await command.run()

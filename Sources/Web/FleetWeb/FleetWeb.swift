@@ -8,7 +8,8 @@
 /// ```
 ///  client ─▶ HTTPService ─▶ Responder ─┬─▶ Pages
 ///                                      └─▶ RouteTable ─▶ RouteGroup ─▶ Route ─▶ a response, or a Problem
-///                                                        credential    method, query, body
+///                              │                                      grant, query, body
+///                              └─▶ Authenticator ─▶ Caller
 /// ```
 ///
 /// `openapi.json` has what all parts share. Each part adds its own paths, and a test checks that they match the routes.

@@ -1,5 +1,4 @@
 import FleetModel
-import FleetStore
 import HTTPTypes
 import NIOCore
 import Synchronization
@@ -13,8 +12,8 @@ package struct HTTPCall: Sendable {
     package let traceparent: String?
     /// The query parameter `wait`, limited by `http.wait_ms`. Nil if the client does not wait.
     package let wait: Duration?
-    /// Nil if the client has sent another credential.
-    package let accessToken: AccessToken?
+    /// Nil if the route needs no token.
+    let knownCaller: Caller?
     package let channel: any Channel
     /// The segments of the route's path.
     let pattern: [String]
@@ -38,13 +37,9 @@ package struct HTTPCall: Sendable {
         return try DocumentFields(json, of: what, known: known)
     }
 
-    /// The client for which a proxy sends this request. Trust it only as far as the credential of the request.
-    package func principal() throws(Problem) -> String {
-        let principals = headers[values: .principal]
-        guard principals.count == 1, !principals[0].isEmpty, Job.flaw(inShortText: principals[0]) == nil else {
-            throw Problem(.forbidden, "this request needs a principal; send a key, or a token with a short claim 'sub'")
-        }
-        return principals[0]
+    package var caller: Caller {
+        guard let knownCaller else { preconditionFailure("a route for anyone has no caller") }
+        return knownCaller
     }
 
     /// Like `Task.sleep`, for time limits that are usually cancelled. A cancelled `Task.sleep` keeps memory until its time is over.
@@ -57,12 +52,7 @@ package struct HTTPCall: Sendable {
     }
 }
 
-extension HTTPField.Name {
-    // It is a valid name, so it cannot be nil.
-    package static let principal = Self("X-Gaia-Principal")!
-}
-
-/// Tells a waiting request that its client has disconnected.
+/// Tells a waiting request that its client has disconnected, or that its token has ended.
 package final class ClientDisconnect: Sendable {
     private let state = Mutex<(hasHappened: Bool, end: (@Sendable () -> Void)?)>((false, nil))
 

@@ -8,7 +8,6 @@ import PostgresClient
 @dynamicMemberLookup
 package struct HTTPConfiguration: Sendable {
     package var address: HTTPAddress
-    package var token: BearerToken
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
     /// Shown in the broker's and the database's lists of connections.
@@ -16,6 +15,8 @@ package struct HTTPConfiguration: Sendable {
     /// Can be used as properties of this type: `configuration.waitsMax`.
     package var settings = HTTPSettings()
     package var shared = SharedSettings()
+    package var jwt = JWTSettings()
+    package var grants = GrantKinds()
     /// The job types that it stores in the ledger, and what it needs in the broker, before it listens.
     package var jobTypes: [JobDefinition] = []
     package var topology = AMQPTopology()
@@ -42,10 +43,9 @@ package struct HTTPConfiguration: Sendable {
     static let lingeringTime: Duration = .seconds(5)
 
     package init(
-        address: HTTPAddress, token: BearerToken, amqp: AMQPConfiguration, database: PostgresConfiguration, name: String
+        address: HTTPAddress, amqp: AMQPConfiguration, database: PostgresConfiguration, name: String
     ) {
         self.address = address
-        self.token = token
         self.amqp = amqp
         self.database = database
         self.name = name
@@ -65,8 +65,6 @@ package struct HTTPConfiguration: Sendable {
 /// The settings `http.…`.
 package struct HTTPSettings: SettingGroup {
     package var listen: String?
-    package var token: String?
-    package var tokenFile: String?
     package var connectionsMax = 4_000
     package var waitsMax = 1_000
     package var waitMax: Duration = .seconds(60)
@@ -86,12 +84,6 @@ package struct HTTPSettings: SettingGroup {
             "http.listen", \.listen, example: listenDefault,
             "The address to listen on. Without it gaia web uses \(listenDefault), and gaia up a free port. To serve other machines, use a proxy with TLS."
         ),
-        .text(
-            "http.token", \.token, example: "a-long-random-text",
-            "The bearer token for clients, at least 16 characters. It is safer in GAIA_HTTP_TOKEN or http.token_file."
-        ),
-        .text(
-            "http.token_file", \.tokenFile, example: "/run/secrets/gaia-http-token", "A file that contains the token."),
         .number(
             "http.connections", \.connectionsMax, 1...100_000,
             "The maximum number of open connections. WebSockets and event streams can use three quarters of them."),

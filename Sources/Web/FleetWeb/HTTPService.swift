@@ -50,7 +50,7 @@ package final class HTTPService: Service {
         pool = PostgresPool(
             configuration: database, logger: logger, onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) }
         )
-        database.poolSize = 2
+        database.poolSize = 3
         reservedPool = PostgresPool(configuration: database, logger: logger)
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
@@ -59,9 +59,13 @@ package final class HTTPService: Service {
             configuration: amqp, publishTimeout: configuration.backendTimeout, logger: logger,
             onEvent: { [publishing] in publishing.note($0) })
         let store = FleetStore(pool: pool)
+        let reservedStore = FleetStore(pool: reservedPool)
+        let authenticator = Authenticator(
+            store: reservedStore, keys: JWTKeys(configuration.jwt, logger: logger), kinds: configuration.grants,
+            logger: logger)
         var context = WebContext(
             configuration: configuration, settings: settings, store: store,
-            reservedStore: FleetStore(pool: reservedPool), publisher: publisher,
+            reservedStore: reservedStore, authenticator: authenticator, publisher: publisher,
             enqueuer: Enqueuer(
                 store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
                 patience: configuration.backendTimeout), metrics: metrics, logger: logger)
@@ -70,7 +74,7 @@ package final class HTTPService: Service {
         let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()
         listener = PostgresListener(configuration: database, channels: channels, logger: logger)
         responder = Responder(
-            try Self.routes(describing: context.parts) + context.parts.flatMap(\.routes),
+            try Self.routes(describing: context.parts, configuration.grants) + context.parts.flatMap(\.routes),
             pages: context.parts.compactMap(\.pages), context)
     }
 
@@ -80,35 +84,17 @@ package final class HTTPService: Service {
     package var services: [any Service] { context.parts.flatMap(\.services) + [self] }
 
     /// The routes that exist without any part.
-    private static func routes(describing parts: [any WebPart]) throws -> [RouteGroup] {
-        let whole = try parts.compactMap(\.openAPI).reduce(RawJSON(EmbeddedText.openapi_json)) {
-            merged($0, try RawJSON($1))
-        }
-        let description = Array(whole.text.utf8)
+    private static func routes(describing parts: [any WebPart], _ kinds: GrantKinds) throws -> [RouteGroup] {
+        let description = Array(try OpenAPI.document(parts, kinds).text.utf8)
+        let health = Route(.get, needs: .anyone) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8)) }
         return [
-            RouteGroup(
-                "/healthz", credential: .anyone, [Route(.get) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8)) }]),
-            RouteGroup("/openapi.json", credential: .anyone, [Route(.get) { _ in .json(.ok, description) }]),
+            RouteGroup("/healthz", [health]),
+            RouteGroup("/openapi.json", [Route(.get, needs: .anyone) { _ in .json(.ok, description) }]),
         ]
     }
 
-    /// Joins arrays, and objects member by member. Numbers keep their spelling and members their order.
-    private static func merged(_ left: RawJSON, _ right: RawJSON) -> RawJSON {
-        if let first = left.elements, let second = right.elements {
-            return RawJSON(unchecked: "[\((first + second).map(\.text).joined(separator: ","))]")
-        }
-        guard let first = left.members, let second = right.members else { return right }
-        var json = JSONWriter()
-        json.beginObject()
-        for (name, value) in first {
-            json.member(named: name, json: (right[name].map { merged(value, $0) } ?? value).text)
-        }
-        for (name, value) in second where !first.contains(where: { $0.name == name }) {
-            json.member(named: name, json: value.text)
-        }
-        json.endObject()
-        return RawJSON(unchecked: json.text)
-    }
+    /// The routes of the parts.
+    package var routes: [RouteSummary] { context.parts.flatMap(\.routes).flatMap(\.summaries) }
 
     private enum Ended { case served, other }
 
@@ -170,7 +156,12 @@ package final class HTTPService: Service {
                 }
             }
             group.addTask {
+                await self.context.authenticator.run()
+                return .other
+            }
+            group.addTask {
                 try await self.serve()
+                await self.context.authenticator.storeUsage()
                 for part in self.context.parts.reversed() { await part.finish() }
                 return .served
             }

@@ -7,24 +7,31 @@ import PostgresClient
 /// An error response, as `application/problem+json` (RFC 9457). `detail` says what to do.
 package struct Problem: Error, Sendable {
     package let status: HTTPResponse.Status
+    /// For programs, such as `not_found`. It does not change when `detail` does.
+    package var code: String
     package let detail: String
     /// Additional members of the JSON object.
     package var members: [(name: StaticString, value: String)] = []
     /// Additional members whose values are JSON texts.
     package var documents: [(name: StaticString, json: String)] = []
-    var headers: HTTPFields = [:]
+    package var headers: HTTPFields = [:]
 
-    package init(_ status: HTTPResponse.Status, _ detail: String) {
+    /// - Parameter code: without one, it is the name of the status.
+    package init(_ status: HTTPResponse.Status, code: String? = nil, _ detail: String) {
         self.status = status
+        self.code = code ?? Self.codes[status.code] ?? status.reasonPhrase.lowercased().replacing(" ", with: "_")
         self.detail = detail
     }
 
-    var response: Response {
+    private static let codes = [413: "too_large", 422: "invalid", 500: "internal_error", 503: "unavailable"]
+
+    package var response: Response {
         var json = JSONWriter()
         json.beginObject()
         json.member("type", "about:blank")
         json.member("title", status.reasonPhrase)
         json.member("status", status.code)
+        json.member("code", code)
         json.member("detail", detail)
         for (name, value) in members { json.member(name, value) }
         for (name, text) in documents { json.member(name, json: text) }
@@ -43,6 +50,13 @@ package struct Problem: Error, Sendable {
     }
 
     package static func tooLarge(_ detail: String) -> Problem { Problem(.contentTooLarge, detail) }
+
+    /// The caller has reached a limit of its own.
+    package static func tooMany(code: String? = nil, _ detail: String, retryAfter seconds: Int) -> Problem {
+        var problem = Problem(.tooManyRequests, code: code, detail)
+        problem.headers[.retryAfter] = String(seconds)
+        return problem
+    }
 
     /// A temporary problem: the broker or the database is unreachable, or a limit is reached.
     package static func unavailable(_ detail: String) -> Problem {

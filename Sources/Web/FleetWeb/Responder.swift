@@ -17,21 +17,21 @@ struct ConnectionContext: InitializableFromSource {
     init(source: ApplicationRequestContextSource) { (channel, routing) = (source.channel, .init(source: source)) }
 }
 
-/// Checks each request (credential, path, method, query, content type, body) and passes it to its ``Route``.
+/// Checks each request (token, grant, path, method, query, content type, body) and passes it to its ``Route``.
 ///
 /// This and the APIs are classes. Each request would keep several copies of a struct while it waits.
 final class Responder: HTTPResponder {
     private let routes: RouteTable
     private let pages: [any Pages]
     private let configuration: HTTPConfiguration
-    private let tokens: FleetStore
+    private let authenticator: Authenticator
     private let budget: BodyBudget
     private let logger: Logger
     private let outageLines = OncePerSecond()
 
     init(_ groups: [RouteGroup], pages: [any Pages], _ context: WebContext) {
         (routes, self.pages) = (RouteTable(groups), pages)
-        (configuration, tokens, logger) = (context.configuration, context.reservedStore, context.logger)
+        (configuration, authenticator, logger) = (context.configuration, context.authenticator, context.logger)
         budget = BodyBudget(bytes: configuration.bodyBytesMax * HTTPConfiguration.bodyBudgetFactor)
     }
 
@@ -89,9 +89,9 @@ final class Responder: HTTPResponder {
                 }
                 return finished(page)
             }
-            // Check the credential before reporting any other error.
-            let accessToken = try await check(match.group.credential, of: request, target)
-            let (route, call) = try open(request, target.get(), match, accessToken, traceparent, context)
+            // Check the token before reporting any other error.
+            let caller = try await caller(of: request, target, match, context.channel)
+            let (route, call) = try open(request, target.get(), match, caller, traceparent, context)
             span.operationName = "\(request.method.rawValue) \(match.path)"
             span.set(["http.route": .string(match.path)])
             if call.wait != nil, !match.group.keepsConnections {
@@ -124,59 +124,45 @@ final class Responder: HTTPResponder {
             ])
     }
 
-    /// - Returns: the access token, if that is what the client has sent.
-    private func check(_ credential: Credential, of request: Request, _ target: Result<RequestTarget, Problem>)
-        async throws -> AccessToken?
-    {
-        switch credential {
-        case .anyone: break
-        case .accessToken: return try await accessToken(of: request)
-        case .either where configuration.token.verdict(on: request.headers) == .wrong:
-            return try await accessToken(of: request)
-        case .either, .httpToken: try authorize(request)
-        case .custom(let verify): try verify(request, target.get())
-        }
-        return nil
+    /// Nil if the route needs no token.
+    private func caller(
+        of request: Request, _ target: Result<RequestTarget, Problem>, _ match: RouteTable.Match, _ channel: any Channel
+    ) async throws(Problem) -> Caller? {
+        guard match.needs != .anyone else { return nil }
+        let queryToken = match.group.acceptsTokenInQuery ? try target.get().query["access_token"] : nil
+        let caller = try await authenticator.caller(
+            request.headers, queryToken: queryToken, from: channel.remoteAddress?.ipAddress)
+        try caller.require(match.needs)
+        return caller
     }
 
-    private func accessToken(of request: Request) async throws -> AccessToken {
-        let advice = "send a secret from 'gaia token add' as 'Authorization: Bearer SECRET'"
-        guard let secret = BearerToken.presented(in: request.headers) else {
-            throw Problem.unauthorized("the access token is missing; \(advice)")
-        }
-        let token = try await explaining(request) {
-            try await retryingOnce { try await tokens.accessToken(hash: AccessSecret.hash(secret)) }
-        }
-        guard let token else {
-            throw Problem.unauthorized("the access token is wrong or was removed; \(advice)", error: "invalid_token")
-        }
-        return token
+    /// A wait ends with the token that began it.
+    private func run(_ route: Route, _ call: HTTPCall) async throws -> Response {
+        guard let caller = call.knownCaller else { return try await route.answer(call) }
+        // The body can have taken a while.
+        if let refusal = authenticator.refusal(of: caller) { throw refusal }
+        guard call.wait != nil else { return try await route.answer(call) }
+        let stop = authenticator.watch(caller) { [disconnect = call.disconnect] _ in disconnect.happened() }
+        defer { stop() }
+        let outcome: Result<Response, any Error>
+        do { outcome = .success(try await route.answer(call)) } catch { outcome = .failure(error) }
+        if let refusal = authenticator.refusal(of: caller) { throw refusal }
+        return try outcome.get()
     }
 
     private func open(
-        _ request: Request, _ target: RequestTarget, _ match: RouteTable.Match, _ accessToken: AccessToken?,
+        _ request: Request, _ target: RequestTarget, _ match: RouteTable.Match, _ caller: Caller?,
         _ traceparent: String?, _ context: ConnectionContext
     ) throws(Problem) -> (Route, HTTPCall) {
         let route = try match.route.get()
-        try target.checkParameters(route.query)
+        try target.checkParameters(route.query + (match.group.acceptsTokenInQuery ? ["access_token"] : []))
         if [.post, .put, .patch].contains(request.method) { try checkContent(request) }
         let seconds = try target.number("wait", HTTPConfiguration.waitRange) ?? 0
         let call = HTTPCall(
             method: request.method, target: target, headers: request.headers, traceparent: traceparent,
-            wait: seconds > 0 ? min(.seconds(seconds), configuration.waitMax) : nil, accessToken: accessToken,
+            wait: seconds > 0 ? min(.seconds(seconds), configuration.waitMax) : nil, knownCaller: caller,
             channel: context.channel, pattern: match.pattern)
         return (route, call)
-    }
-
-    private func authorize(_ request: Request) throws(Problem) {
-        switch configuration.token.verdict(on: request.headers) {
-        case .valid: return
-        case .missing:
-            throw .unauthorized("the token is missing; send the value of http.token as 'Authorization: Bearer TOKEN'")
-        case .malformed:
-            throw .unauthorized("send exactly one header 'Authorization: Bearer TOKEN'", error: "invalid_request")
-        case .wrong: throw .unauthorized("the token is wrong; send the value of http.token", error: "invalid_token")
-        }
     }
 
     private func checkContent(_ request: Request) throws(Problem) {
@@ -201,7 +187,7 @@ final class Responder: HTTPResponder {
         var call = call
         if request.hasBody { call.body = try await read(body, of: call, route, group) }
         isBodyRead = true
-        return try await explaining(request) { try await route.answer(call) }
+        return try await explaining(request) { try await run(route, call) }
     }
 
     /// Turns every error into a ``Problem``.
@@ -235,7 +221,7 @@ final class Responder: HTTPResponder {
         guard declared ?? 0 <= limit else { throw tooLarge }
         // Large requests that stall must not hold up heartbeats. `http.connections` bounds the small ones.
         let isSmall =
-            (call.accessToken != nil || group.alwaysReadsSmallBodies) && declared ?? limit <= BodyLimit.small().bytes
+            (call.knownCaller != nil || group.alwaysReadsSmallBodies) && declared ?? limit <= BodyLimit.small().bytes
         let share = isSmall ? 0 : declared ?? limit
         try budget.take(share)
         defer { budget.giveBack(share) }

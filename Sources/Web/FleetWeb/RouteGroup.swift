@@ -1,47 +1,34 @@
 import HTTPTypes
 import Hummingbird
 
-/// What a client must send to use the routes of a group.
-package enum Credential: Sendable {
-    case anyone
-    /// The setting `http.token`.
-    case httpToken
-    /// A secret from `gaia token add`. The route checks what ``HTTPCall/accessToken`` is allowed to do.
-    case accessToken
-    /// `http.token` or an access token.
-    case either
-    /// The closure throws a ``Problem`` to refuse the request.
-    case custom(@Sendable (Request, RequestTarget) throws -> Void)
-}
-
-/// Routes with the same beginning and the same rules. The credential is checked before anything else, also for paths with this
-/// beginning that do not exist.
+/// Routes with the same beginning and the same rules.
 ///
 /// ```swift
-/// RouteGroup("/v1/notes", credential: .httpToken, [
-///     Route(.get, "{id}") { call in .json(.ok, try await note(call.parameter("id"))) }
+/// RouteGroup("/v1/notes", [
+///     Route(.get, "{id}", needs: .grant(.view)) { call in .json(.ok, try await note(call.parameter("id"))) }
 /// ])
 /// ```
 package struct RouteGroup: Sendable {
     let prefix: String
-    let credential: Credential
-    let isCrossOrigin, keepsConnections, alwaysReadsSmallBodies: Bool
+    let isCrossOrigin, acceptsTokenInQuery, keepsConnections, alwaysReadsSmallBodies: Bool
     let bodyLimit: BodyLimit?
     let notFound: @Sendable ([String]) -> String?
     let routes: [Route]
 
     /// - Parameters:
     ///   - isCrossOrigin: whether web pages of other origins can use it (CORS).
+    ///   - acceptsTokenInQuery: whether a JWT can be in the parameter `access_token`, for browsers that cannot set headers.
     ///   - keepsConnections: whether a connection stays open after a request with `wait`. Such a request then does not notice
     ///     that its client disconnects.
     ///   - alwaysReadsSmallBodies: whether small bodies are read even if large ones use all memory. That is always so with an access token.
     ///   - notFound: what to tell a client about a path that does not exist. It gets the segments after the prefix.
     package init(
-        _ prefix: String, credential: Credential, isCrossOrigin: Bool = false, keepsConnections: Bool = false,
+        _ prefix: String, isCrossOrigin: Bool = false, acceptsTokenInQuery: Bool = false,
+        keepsConnections: Bool = false,
         alwaysReadsSmallBodies: Bool = false, bodyLimit: BodyLimit? = nil,
         notFound: @escaping @Sendable ([String]) -> String? = { _ in nil }, _ routes: [Route]
     ) {
-        (self.prefix, self.credential, self.routes) = (prefix, credential, routes)
+        (self.prefix, self.acceptsTokenInQuery, self.routes) = (prefix, acceptsTokenInQuery, routes)
         (self.isCrossOrigin, self.keepsConnections) = (isCrossOrigin, keepsConnections)
         (self.alwaysReadsSmallBodies, self.bodyLimit, self.notFound) = (alwaysReadsSmallBodies, bodyLimit, notFound)
     }
@@ -53,19 +40,23 @@ package struct RouteGroup: Sendable {
 package struct Route: Sendable {
     let methods: [HTTPRequest.Method]
     let path: String
+    let needs: Need
     let query: [String]
     let bodyLimit: BodyLimit?
     let answer: @Sendable (HTTPCall) async throws -> Response
 
     /// - Parameters:
     ///   - path: after the group's prefix. `{name}` matches one segment.
+    ///   - needs: is checked before the query and the body.
     ///   - query: the names of its query parameters. Others are an error, so that a misspelt name is noticed.
     ///   - answersHead: whether a route for GET also answers HEAD.
     ///   - answer: throws a ``Problem`` for the client. An outage of the database becomes 503, and any other error 500.
     package init(
-        _ method: HTTPRequest.Method, _ path: String = "", query: [String] = [], bodyLimit: BodyLimit? = nil,
+        _ method: HTTPRequest.Method, _ path: String = "", needs: Need, query: [String] = [],
+        bodyLimit: BodyLimit? = nil,
         answersHead: Bool = true, answer: @escaping @Sendable (HTTPCall) async throws -> Response
     ) {
+        self.needs = needs
         methods = method == .get && answersHead ? [.get, .head] : [method]
         (self.path, self.query, self.bodyLimit, self.answer) = (path, query, bodyLimit, answer)
     }

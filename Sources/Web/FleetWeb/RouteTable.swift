@@ -8,9 +8,10 @@ import NIOCore
 /// normalised path without the method, and only names the path that matches.
 final class RouteTable: Sendable {
     struct Match: Sendable {
-        /// Each request has a group, so that it has a credential.
         let group: RouteGroup
         let route: Result<Route, Problem>
+        /// Only a client with a token can learn which paths exist.
+        var needs = Need.anyToken
         /// With placeholders, as text and as segments.
         var path = ""
         var pattern: [String] = []
@@ -19,11 +20,11 @@ final class RouteTable: Sendable {
     private let router: RouterResponder<BasicRequestContext>
     /// By path and method.
     private let matches: [String: [HTTPRequest.Method: Match]]
-    /// The longest prefix first. A client without a credential must not learn which paths exist, so groups that need none are left out.
-    private let guarded: [(prefix: [String], group: RouteGroup)]
+    /// The longest prefix first.
+    private let groups: [(prefix: [String], group: RouteGroup)]
 
     /// For the paths of no group.
-    private static let rest = RouteGroup("", credential: .httpToken, [])
+    private static let rest = RouteGroup("", [])
     /// In the order of the header `Allow`.
     private static let methods: [HTTPRequest.Method] = [.get, .head, .post, .put, .patch, .delete]
 
@@ -39,13 +40,14 @@ final class RouteTable: Sendable {
                 for method in route.methods {
                     precondition(matches[path]?[method] == nil, "there are two routes for \(method) \(path)")
                     matches[path, default: [:]][method] = Match(
-                        group: group, route: .success(route), path: path, pattern: pattern)
+                        group: group, route: .success(route), needs: route.needs, path: path, pattern: pattern)
                 }
             }
         }
         (self.router, self.matches) = (router.buildResponder(), matches)
-        guarded = groups.filter { if case .anyone = $0.credential { false } else { true } }
-            .map { (prefix: segments($0.prefix), group: $0) }.sorted { $0.prefix.count > $1.prefix.count }
+        self.groups = groups.map { (prefix: segments($0.prefix), group: $0) }.sorted {
+            $0.prefix.count > $1.prefix.count
+        }
     }
 
     /// - Parameter target: nil if it is invalid.
@@ -61,7 +63,7 @@ final class RouteTable: Sendable {
         let found = context.endpointPath.flatMap { matches[$0] } ?? [:]
         if let match = found[method] { return match }
 
-        let enclosing = guarded.first { segments.starts(with: $0.prefix) }
+        let enclosing = groups.first { segments.starts(with: $0.prefix) }
         let methods = Self.methods.filter { found[$0] != nil }
         guard let other = methods.first.flatMap({ found[$0] }) else {
             let advice = enclosing.flatMap { $0.group.notFound(Array(segments.dropFirst($0.prefix.count))) }
@@ -71,9 +73,7 @@ final class RouteTable: Sendable {
         let allowed = methods.map(\.rawValue).joined(separator: ", ")
         var problem = Problem(.methodNotAllowed, "\(method.rawValue) is not supported here; use \(allowed)")
         problem.headers[.allow] = allowed
-        // The methods of a path can be in several groups with the same prefix. Then the first of them decides.
-        let first = enclosing?.group.prefix == other.group.prefix ? enclosing?.group : nil
-        return Match(group: first ?? other.group, route: .failure(problem))
+        return Match(group: other.group, route: .failure(problem), needs: other.needs == .anyone ? .anyone : .anyToken)
     }
 
     private static func isPlain(_ byte: UInt8) -> Bool { byte > 0x20 && byte < 0x7F && !"/?#".utf8.contains(byte) }

@@ -67,6 +67,7 @@ package struct WebContext: Sendable {
     package let store: FleetStore
     /// Has its own connections, so that slow requests cannot hold up heartbeats. Use it only for quick statements.
     package let reservedStore: FleetStore
+    package let authenticator: Authenticator
     package let publisher: AMQPPublisher
     package let enqueuer: Enqueuer
     package let metrics: any MetricsFactory

@@ -1,0 +1,254 @@
+import FleetModel
+import FleetStore
+import HTTPTypes
+import Logging
+import PostgresClient
+import Synchronization
+
+/// Finds the ``Caller`` of a secret, a JWT or a session.
+///
+/// It has all tokens in memory, and asks the ledger each second whether they have changed. So a request needs no statement, and
+/// tokens work while the database is away. An unknown secret can be new, so it waits for the next such question.
+package final class Authenticator: Sendable {
+    /// The most browsers that are signed in with one token.
+    package static let sessionsMax = 20
+    /// How long a change of the ledger can go unnoticed.
+    private static let period: Duration = .seconds(1)
+    /// Between the statements that unknown secrets cause.
+    private static let pause: Duration = .milliseconds(50)
+
+    private struct Watcher {
+        let caller: Caller
+        /// Seconds since 1970.
+        var expiresAt: Double
+        let end: @Sendable (Problem) -> Void
+    }
+
+    private struct State {
+        /// Nil until the database has answered once.
+        var list: AccessList?
+        var watchers: [Int: Watcher] = [:]
+        var lastWatcher = 0
+        /// Refusals that are not in the log yet, and the last of them.
+        var refusals: (count: Int, last: String) = (0, "")
+    }
+
+    package let kinds: GrantKinds
+    private let keys: JWTKeys
+    private let store: FleetStore
+    private let logger: Logger
+    private let state = Mutex(State())
+    private let refresher = Refresher()
+    private let allowances = Allowances()
+
+    /// - Parameter store: its background work uses one connection at a time.
+    package init(store: FleetStore, keys: JWTKeys, kinds: GrantKinds, logger: Logger) {
+        (self.store, self.keys, self.kinds, self.logger) = (store, keys, kinds, logger)
+    }
+
+    // MARK: Who is it?
+
+    /// The caller of a request. It is charged for the request.
+    ///
+    /// - Parameters:
+    ///   - queryToken: the parameter `access_token`, where browsers cannot set headers. URLs get into logs, so it must be a JWT.
+    ///   - address: the client's, for the log.
+    package func caller(_ headers: HTTPFields, queryToken: String? = nil, from address: String? = nil)
+        async throws(Problem) -> Caller
+    {
+        let advice = "send a secret from 'gaia token add', or a JWT, as 'Authorization: Bearer TOKEN'"
+        let text: String
+        switch (headers.contains(.authorization), BearerToken.presented(in: headers), queryToken) {
+        case (false, _, nil): throw .unauthorized("the token is missing; \(advice)")
+        case (true, let token?, nil): text = token
+        case (false, _, let token?) where JWT.isOne(token): text = token
+        case (false, _, .some): throw .invalidToken("only a JWT can be in the query; \(advice)")
+        case (true, _, _):
+            throw .unauthorized("send exactly one token, as 'Authorization: Bearer TOKEN'", error: "invalid_request")
+        }
+        let caller = try await caller(of: text, from: address)
+        try charge(caller)
+        return caller
+    }
+
+    /// - Throws: 401, or 503 if the token is not known and the database or the server of the keys is unreachable.
+    package func caller(of token: String, from address: String? = nil) async throws(Problem) -> Caller {
+        do throws(Problem) {
+            guard JWT.isOne(token) else { return try await caller(secret: token, isSession: false) }
+            let caller = try await keys.caller(of: token, kinds)
+            if state.withLock({ $0.list == nil }) { try await refresh() }
+            if let refusal = refusal(of: caller) { throw refusal }
+            return caller
+        } catch {
+            if error.status == .unauthorized {
+                let line = "from \(address ?? "an unknown address") (\(error.code))"
+                state.withLock { $0.refusals = ($0.refusals.count + 1, line) }
+            }
+            throw error
+        }
+    }
+
+    /// - Parameter session: from ``beginSession(of:lifetime:)``.
+    package func caller(session: String) async throws(Problem) -> Caller {
+        try await caller(secret: session, isSession: true)
+    }
+
+    /// Why a caller is not valid any more; nil if it still is.
+    package func refusal(of caller: Caller) -> Problem? { state.withLock { $0.list?.refusal(of: caller) } }
+
+    /// Counts one request.
+    ///
+    /// - Throws: 429 if the caller has used up its rate or its quota.
+    package func charge(_ caller: Caller) throws(Problem) {
+        switch caller.proof {
+        case .ownProcess: break
+        case .jwt:
+            let rate = Int64(keys.settings.userRate)
+            try allowances.charge(caller.principal, rate: rate > 0 ? rate : nil, quota: nil)
+        case .secret(let hash):
+            let token = secret(hash)?.token
+            try allowances.charge(caller.principal, rate: token?.rate, quota: token?.quota)
+        }
+    }
+
+    private func secret(_ hash: String) -> AccessList.Secret? { state.withLock { $0.list?.secrets[hash] } }
+
+    private func caller(secret text: String, isSession: Bool) async throws(Problem) -> Caller {
+        let hash = AccessSecret.hash(text)
+        if secret(hash) == nil { try await refresh() }
+        guard let secret = secret(hash), secret.isSession == isSession else { throw .unknownToken }
+        guard secret.expiresAt > WallClock.seconds else { throw .expired }
+        let token = secret.token
+        var caller = Caller(
+            principal: token.principal, name: token.name, tokenID: token.id, grants: token.grants, kinds: kinds)
+        (caller.proof, caller.expiresAt) = (.secret(hash: hash), secret.expiresAt)
+        return caller
+    }
+
+    private func refresh() async throws(Problem) {
+        do { try await refresher.awaitRead() } catch {
+            throw .unavailable(
+                "the database is unreachable, so the token cannot be checked; you can safely send the same request again"
+            )
+        }
+    }
+
+    // MARK: Sessions of browsers
+
+    /// Creates a secret for a cookie. It ends with the secret that the caller has sent, and works only for ``caller(session:)``.
+    package func beginSession(of caller: Caller, lifetime: Duration) async throws -> String {
+        guard case .secret(let hash) = caller.proof else {
+            throw Problem.invalidToken("a JWT cannot begin a session; use a secret from 'gaia token add'")
+        }
+        let session = AccessSecret.random()
+        let values: [PostgresValue] = [
+            .text(AccessSecret.hash(session)), .text(hash), .int64(Int64(lifetime.milliseconds)),
+            .int64(Int64(Self.sessionsMax)),
+        ]
+        guard try await store.changeSecrets(SQL.sessionAdd, values) > 0 else { throw Problem.unknownToken }
+        // Also slows down a client that signs in again and again.
+        try await refresh()
+        return session
+    }
+
+    /// When it returns, this process refuses the session. Others follow within a second.
+    package func endSession(_ session: String) async throws {
+        let hash = AccessSecret.hash(session)
+        if secret(hash) == nil { try await refresh() }
+        guard secret(hash)?.isSession == true else { return }
+        try await retryingOnce { _ = try await store.pool.execute(SQL.sessionRemove, [.text(hash)]) }
+        try await refresh()
+    }
+
+    // MARK: The end of a caller
+
+    /// Calls `end` once, when the caller is removed, revoked, has expired or has lost a grant.
+    ///
+    /// - Returns: stops watching. You must call it.
+    package func watch(_ caller: Caller, end: @escaping @Sendable (Problem) -> Void) -> @Sendable () -> Void {
+        let (id, refusal) = state.withLock { state in
+            state.lastWatcher += 1
+            let refusal = state.list?.refusal(of: caller)
+            // 0: the next sweep looks up when it ends, because that can have changed since the caller was found.
+            if refusal == nil { state.watchers[state.lastWatcher] = Watcher(caller: caller, expiresAt: 0, end: end) }
+            return (state.lastWatcher, refusal)
+        }
+        if let refusal { end(refusal) }
+        return { self.state.withLock { $0.watchers[id] = nil } }
+    }
+
+    /// Like ``watch(_:end:)``. Returns the reason, or nil if the task is cancelled.
+    @discardableResult
+    package func awaitEnd(of caller: Caller) async -> Problem? {
+        let (reasons, continuation) = AsyncStream.makeStream(of: Problem.self)
+        let stop = watch(caller) { continuation.yield($0) }
+        defer { stop() }
+        for await reason in reasons { return reason }
+        return nil
+    }
+
+    /// - Parameter all: whether the list has changed. If not, only time can have ended a caller.
+    private func sweep(all: Bool) {
+        let now = WallClock.seconds
+        let ended: [(Watcher, Problem)] = state.withLock { state in
+            guard let list = state.list else { return [] }
+            var ended: [(Watcher, Problem)] = []
+            for (id, watcher) in state.watchers.filter({ all || $0.value.expiresAt <= now }) {
+                if let refusal = list.refusal(of: watcher.caller) {
+                    state.watchers[id] = nil
+                    ended.append((watcher, refusal))
+                } else if case .secret(let hash) = watcher.caller.proof {
+                    state.watchers[id]?.expiresAt = list.secrets[hash]?.expiresAt ?? 0
+                } else {
+                    state.watchers[id]?.expiresAt = watcher.caller.expiresAt
+                }
+            }
+            return ended
+        }
+        for (watcher, refusal) in ended { watcher.end(refusal) }
+    }
+
+    // MARK: Background work
+
+    /// Runs until it is cancelled.
+    package func run() async {
+        await withDiscardingTaskGroup { group in
+            group.addTask { await self.keys.run() }
+            group.addTask {
+                await self.refresher.run(
+                    "the tokens", period: Self.period, pause: Self.pause, retry: .milliseconds(200), logger: self.logger
+                ) { try await self.read() }
+            }
+            // Apart from the reads, because tokens also expire while a statement hangs.
+            while (try? await Task.sleep(for: Self.period)) != nil {
+                sweep(all: false)
+                logRefusals()
+            }
+        }
+    }
+
+    /// Stores the requests that were counted against quotas. Call it after the last request too.
+    func storeUsage() async {
+        do { try await allowances.store(in: store) } catch {
+            if !Task.isCancelled { logger.warning("cannot store the use of quotas; it is counted in memory: \(error)") }
+        }
+    }
+
+    private func read() async throws {
+        let version: String = try await retryingOnce { try await store.pool.execute(SQL.accessVersion).single().get(0) }
+        if version != state.withLock({ $0.list?.version }) {
+            let day = Allowances.day
+            let list = try await retryingOnce { try await AccessList(version: version, from: store) }
+            let limited = list.secrets.values.map(\.token).filter { $0.quota != nil }
+            allowances.note(limited.map { ($0.principal, $0.requestsToday) }, on: day)
+            state.withLock { $0.list = list }
+            sweep(all: true)
+        }
+        await storeUsage()
+    }
+
+    private func logRefusals() {
+        let (count, last) = state.withLock { exchange(&$0.refusals, with: (0, "")) }
+        if count > 0 { logger.notice("refused tokens: \(count), the last \(last)") }
+    }
+}

@@ -1,0 +1,193 @@
+import CurlClient
+import Digests
+import FleetConfiguration
+import FleetModel
+import FoundationEssentials
+import Logging
+import Synchronization
+
+/// The settings `jwt.…`.
+package struct JWTSettings: SettingGroup {
+    package var secret, secretFile, previousSecret, previousSecretFile: String?
+    package var jwksURL: String?
+    package var jwksRefresh: Duration = .seconds(300)
+    package var audience = "gaia"
+    package var issuer: String?
+    package var userRate = 100
+    /// The least time between reads of `jwksURL` that unknown keys cause.
+    package var jwksPause: Duration = .seconds(10)
+
+    package init() {}
+
+    package static let sections = ["jwt": "Tokens that your application signs for its users (docs/tokens.md)."]
+
+    package static let settings: [Setting<JWTSettings>] = [
+        .text(
+            "jwt.secret", \.secret, example: "a-random-text-of-32-characters-or-more",
+            "The secret for HS256, at least 32 characters. It is safer in GAIA_JWT_SECRET or jwt.secret_file."),
+        .text("jwt.secret_file", \.secretFile, example: "/run/secrets/gaia-jwt", "A file that contains the secret."),
+        .text(
+            "jwt.previous_secret", \.previousSecret, example: "the-random-text-that-was-used-until-now",
+            "A second secret that is valid too, while you change the first."),
+        .text(
+            "jwt.previous_secret_file", \.previousSecretFile, example: "/run/secrets/gaia-jwt-previous",
+            "A file that contains the second secret."),
+        .value(
+            "jwt.jwks_url", \.jwksURL, example: "https://login.example.org/jwks.json",
+            "Where your identity provider publishes its keys for RS256 and ES256."
+        ) { text -> String? in
+            let url = try CurlURL(text, rules: .init(protocols: [.http, .https], credentials: false))
+            // Whoever can change the answer can sign any token.
+            guard url.isHTTPS || ["localhost", "127.0.0.1", "::1", "[::1]"].contains(url.host) else {
+                throw InvalidSetting("it must begin with https://, unless the server is on this machine")
+            }
+            return text
+        },
+        .duration("jwt.jwks_refresh_s", \.jwksRefresh, 1...86_400, "How often those keys are read again."),
+        .text("jwt.audience", \.audience, "What the claim aud must contain."),
+        .text("jwt.issuer", \.issuer, example: "https://login.example.org", "What the claim iss must be."),
+        .number("jwt.user_rate", \.userRate, 0...1_000_000, "Requests a second for each user; 0 for no limit."),
+    ]
+}
+
+extension FleetConfiguration {
+    /// The settings `jwt.…`, with the secrets read from their files.
+    package func jwt() throws -> JWTSettings {
+        var jwt = try settings(JWTSettings.self)
+        func read(_ name: String, _ text: String?, _ file: String?) throws -> String? {
+            guard let secret = try secret("jwt", text, file, named: name) else { return nil }
+            // RFC 7518, section 3.2. Anybody who has one token can try out secrets without asking us.
+            guard secret.utf8.count >= 32 else {
+                throw ConfigurationError(
+                    "jwt.\(name)\(text == nil ? "_file" : "")",
+                    "it must have at least 32 characters; create one with: openssl rand -hex 32")
+            }
+            return secret
+        }
+        jwt.secret = try read("secret", jwt.secret, jwt.secretFile)
+        jwt.previousSecret = try read("previous_secret", jwt.previousSecret, jwt.previousSecretFile)
+        return jwt
+    }
+}
+
+/// The keys that verify JWTs: the secrets of the settings, and the public keys of `jwt.jwks_url` (RFC 7517).
+///
+/// Each key has one algorithm. A token cannot choose another, or bring its own key (RFC 8725, section 3.1).
+package final class JWTKeys: Sendable {
+    package struct PublicKey: Sendable {
+        /// The `kid` of the key, if it has one.
+        package let id: String?
+        /// `RS256` or `ES256`.
+        package let algorithm: String
+        fileprivate let key: SignatureKey
+
+        package var pem: String {
+            let lines = Data(key.der).base64EncodedString(options: [.lineLength64Characters, .endLineWithLineFeed])
+            return "-----BEGIN PUBLIC KEY-----\n\(lines)\n-----END PUBLIC KEY-----\n"
+        }
+    }
+
+    private static let keysMax = 16
+    private static let documentBytesMax = 256 << 10
+
+    package let settings: JWTSettings
+    /// For HS256, the current one first.
+    package let secrets: [String]
+    private let logger: Logger
+    private let refresher = Refresher()
+    private let state = Mutex<(keys: [PublicKey], askedAt: ContinuousClock.Instant?)>(([], nil))
+
+    /// - Parameter settings: from `FleetConfiguration.jwt()`.
+    package init(_ settings: JWTSettings, logger: Logger) {
+        (self.settings, self.logger) = (settings, logger)
+        secrets = [settings.secret, settings.previousSecret].compactMap { $0 }
+    }
+
+    /// Empty until ``run()`` has read them. They stay while their server is away.
+    package var publicKeys: [PublicKey] { state.withLock { $0.keys } }
+
+    /// Keeps the public keys fresh, until it is cancelled. Returns at once without `jwt.jwks_url`.
+    package func run() async {
+        guard let url = settings.jwksURL else { return }
+        let curl = CurlMulti()
+        let request = CurlRequest(url: url, timeout: .seconds(10), maxResponseBytes: Self.documentBytesMax)
+        await refresher.run(
+            "the keys of jwt.jwks_url", period: settings.jwksRefresh, pause: .zero,
+            retry: min(settings.jwksRefresh, max(settings.jwksPause, .milliseconds(100))), logger: logger
+        ) {
+            let keys = try Self.keys(in: try await curl.perform(request))
+            if keys.isEmpty { logger.warning("jwt.jwks_url has no key for RS256 (2048 bits or more) or ES256") }
+            state.withLock { $0.keys = keys }
+        }
+        await curl.close()
+    }
+
+    /// Reads the public keys again, because a token names an unknown one. Does nothing if that was done a moment ago.
+    ///
+    /// - Throws: if their server does not answer.
+    package func refresh() async throws {
+        guard settings.jwksURL != nil else { return }
+        let isDue = state.withLock { state in
+            if let askedAt = state.askedAt, .now < askedAt + settings.jwksPause { return false }
+            state.askedAt = .now
+            return true
+        }
+        try await isDue ? refresher.awaitRead() : refresher.awaitRequestedRead()
+    }
+
+    /// Checks the signature and the claims. The ``Authenticator`` also knows who is revoked.
+    package func caller(of token: String, _ kinds: GrantKinds) async throws(Problem) -> Caller {
+        let parts = try JWT.Parts(token)
+        guard try await isSigned(parts) else {
+            throw .invalidToken(
+                "the signature of the token is wrong; use HS256 with jwt.secret, or RS256 or ES256 with a key of jwt.jwks_url"
+            )
+        }
+        return try JWT.caller(claims: parts.claims, settings, kinds)
+    }
+
+    private func isSigned(_ token: JWT.Parts) async throws(Problem) -> Bool {
+        if token.algorithm == "HS256" {
+            return secrets.contains {
+                Digest.areEqual(token.signature, Digest.hmac(of: token.signed, key: Array($0.utf8)))
+            }
+        }
+        guard ["RS256", "ES256"].contains(token.algorithm) else { return false }
+        // The id of the key is only a hint: a proxy cannot check it, and must give the same answer.
+        func isVerified() -> Bool {
+            let keys = publicKeys.filter { $0.algorithm == token.algorithm }
+            return (keys.filter { $0.id == token.keyID } + keys.filter { $0.id != token.keyID })
+                .contains { $0.key.verifies(token.signature, of: token.signed) }
+        }
+        if isVerified() { return true }
+        if token.keyID != nil, publicKeys.contains(where: { $0.id == token.keyID }) { return false }
+        do { try await refresh() } catch {
+            throw .unavailable("the keys of jwt.jwks_url cannot be read; send the same request again later")
+        }
+        return isVerified()
+    }
+
+    private static func keys(in response: CurlResponse) throws -> [PublicKey] {
+        guard response.status == 200, let entries = try RawJSON(response.body)["keys"]?.elements else {
+            throw InvalidSetting("the answer (status \(response.status)) is not a JSON object with a list 'keys'")
+        }
+        let keys = entries.compactMap(key)
+        guard keys.count <= keysMax else { throw InvalidSetting("there are more than \(keysMax) keys") }
+        return keys
+    }
+
+    /// Nil for keys that have another purpose or algorithm.
+    private static func key(_ entry: RawJSON) -> PublicKey? {
+        func bytes(_ name: String) -> [UInt8] { entry[name]?.string.flatMap { Base64URL.decoded($0.utf8) } ?? [] }
+        let (algorithm, key): (String, SignatureKey?) =
+            switch (entry["kty"]?.string, entry["crv"]?.string) {
+            case ("RSA", _): ("RS256", SignatureKey(rsaModulus: bytes("n"), exponent: bytes("e")))
+            case ("EC", "P-256"): ("ES256", SignatureKey(p256X: bytes("x"), y: bytes("y")))
+            default: ("", nil)
+            }
+        guard let key, entry["use"]?.string ?? "sig" == "sig", entry["alg"]?.string ?? algorithm == algorithm else {
+            return nil
+        }
+        return PublicKey(id: entry["kid"]?.string, algorithm: algorithm, key: key)
+    }
+}

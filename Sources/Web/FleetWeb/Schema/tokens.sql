@@ -1,0 +1,47 @@
+-- Who can use `gaia web`.
+
+create table gaia.token (
+    id bigint generated always as identity primary key,
+    name text not null unique,
+    -- Owns what the token creates. An id can be given out again after a restore, so this has random digits.
+    principal text not null unique,
+    grants text[] not null,
+    created_at timestamptz not null default now(),
+    -- Null means no limit, in these three.
+    expires_at timestamptz,
+    -- Requests a second.
+    rate integer check (rate > 0),
+    -- Requests a day (UTC).
+    quota bigint check (quota > 0)
+);
+
+-- A token has several secrets during a rotation, and one for each browser that has signed in with it.
+create table gaia.token_secret (
+    -- SHA-256, in hexadecimal. Secrets are 256 random bits, so a slow hash would add nothing.
+    hash text primary key,
+    token_id bigint not null references gaia.token on delete cascade,
+    expires_at timestamptz,
+    -- A session works only as a cookie, and other secrets only in the header Authorization.
+    is_session boolean not null default false,
+    created_at timestamptz not null default clock_timestamp()
+);
+create index on gaia.token_secret (token_id);
+
+-- The requests of the last day on which a token with a quota was used.
+create table gaia.token_usage (
+    token_id bigint primary key references gaia.token on delete cascade,
+    -- Days since 1970.
+    day bigint not null,
+    requests bigint not null
+);
+
+-- JWTs of this user are refused, unless they were issued later.
+create table gaia.revoked_user (
+    -- SHA-256 of the claim `sub`, in hexadecimal.
+    hash text primary key,
+    revoked_at timestamptz not null default now()
+);
+
+-- One row, which changes with each change of tokens, secrets and revoked users. A counter could repeat a value after a restore.
+create table gaia.access_version (version text not null);
+insert into gaia.access_version values (gen_random_uuid());
