@@ -70,7 +70,8 @@ package enum JWT {
             throw .invalidToken("the token needs the claims 'sub' (a string) and 'exp' (seconds since 1970)")
         }
         if let flaw = flaw(inUser: user) { throw .invalidToken("the claim 'sub' is not valid: \(flaw)") }
-        guard let audience = claims["aud"], (audience.elements ?? [audience]).prefix(8).map(\.string).contains(settings.audience)
+        guard let audience = claims["aud"],
+            (audience.elements ?? [audience]).prefix(8).map(\.string).contains(settings.audience)
         else { throw .invalidToken("the token is for another service; set its claim 'aud' to \(settings.audience)") }
         if let issuer = settings.issuer, claims["iss"]?.string != issuer {
             throw .invalidToken("the token is from another issuer; set its claim 'iss' to \(issuer)")
