@@ -22,8 +22,8 @@ extension JobResult {
     package func events(of job: Job) -> [AMQPMessage] {
         guard let kind = JobEvent.Kind(ending: state) else { return [] }
         let event = JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }).message(of: self)
-        guard let subject = job.subject, state != .cancelled else { return [event] }
-        return [event, SubjectEvent(.failed, job: job, subject: subject, attempt: attempt).message(of: self)]
+        guard job.subject != nil, state != .cancelled else { return [event] }
+        return [event, SubjectEvent(.failed, job: job, attempt: attempt).message(of: self)]
     }
 
     private func properties(_ correlationID: String?) -> AMQPProperties {
@@ -64,19 +64,25 @@ extension Rejection {
     /// An event that reports the rejection, and a copy for the message's `reply_to`, if it has one.
     package func notices(_ delivery: AMQPDelivery, worker: String) -> [AMQPMessage] {
         let key = delivery.properties.messageID ?? ""
-        let body = CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
-            json.member("job", delivery.properties.type ?? delivery.routingKey)
-            json.member("key", key)
-            json.member("outcome", "rejected")
-            json.member("reason", reason.rawValue)
-            json.member("message", description)
+        // The description can quote the payload, so only the sender gets it.
+        func body(message: String?) -> [UInt8] {
+            CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
+                json.member("job", delivery.properties.type ?? delivery.routingKey)
+                json.member("key", key)
+                json.member("outcome", "rejected")
+                json.member("reason", reason.rawValue)
+                if let message { json.member("message", message) }
+            }
         }
         var event = AMQPMessage.event(
-            "job.rejected", body, correlationID: delivery.properties.correlationID ?? delivery.properties.messageID)
+            "job.rejected", body(message: nil),
+            correlationID: delivery.properties.correlationID ?? delivery.properties.messageID)
         event.properties.shortenTexts()
         var notices = [event]
         if let queue = delivery.properties.replyTo, !queue.isEmpty, !delivery.flaws.contains(.invalidUTF8) {
-            notices.append(AMQPMessage(exchange: "", routingKey: queue, properties: event.properties, body: body))
+            notices.append(
+                AMQPMessage(
+                    exchange: "", routingKey: queue, properties: event.properties, body: body(message: description)))
         }
         return notices
     }
@@ -94,7 +100,8 @@ extension AMQPMessage {
     }
 }
 
-/// An event about a job, published to `gaia.events`.
+/// An event about a job, published to `gaia.events`. Nothing can be erased from a stream of events. So it has neither the job's
+/// subject nor the message of an error, and a job with a subject reports its progress without the note. The ledger has them.
 package struct JobEvent: Sendable {
     package enum Kind: String, Sendable {
         case retrying, snoozed, progress, discarded, cancelled, indeterminate
@@ -138,8 +145,11 @@ package struct JobEvent: Sendable {
             json.member("key", job.key)
             json.member("attempt", attempt)
             if let delay { json.member("retry_in_ms", delay.milliseconds) }
-            if let subject = job.subject { json.member("for", subject) }
-            if let content { json.member(content.name, json: content.json) }
+            guard let content else { return }
+            let hidden = kind != .progress ? "message" : job.subject == nil ? nil : "note"
+            // An error that was damaged by hand must not hold back the event.
+            let members = (try? JSONValue(Array(content.json.utf8)))?.members ?? [:]
+            json.member(content.name, json: JSONValue.object(members.filter { $0.key != hidden }).text())
         }
         return .event(type, body, correlationID: job.correlationID ?? job.key)
     }
@@ -167,10 +177,10 @@ extension Settlement {
                 JobEvent(kind, job: job, attempt: attempt, content: error.map { ("error", $0) }, delay: delay).message()
             )
         }
-        guard let subject = job.subject else { return events }
+        guard job.subject != nil else { return events }
         return events
             + SubjectEvent.Kind.kinds(of: self, slow: took > slow).map {
-                SubjectEvent($0, job: job, subject: subject, attempt: attempt, took: took).message()
+                SubjectEvent($0, job: job, attempt: attempt, took: took).message()
             }
     }
 }

@@ -2,7 +2,7 @@ import AMQPClient
 import FleetModel
 
 /// An event in `gaia.events` for the person that a job is for. Use it to show people the state of their jobs, or to find jobs
-/// that make them wait. It is published only if the job has a subject.
+/// that make them wait. It is published only if the job has a subject. It names only the job, whose subject can be erased.
 package struct SubjectEvent: Sendable {
     package enum Kind: String, Sendable, CaseIterable {
         /// The job succeeded.
@@ -30,15 +30,13 @@ package struct SubjectEvent: Sendable {
 
     let kind: Kind
     let job: Job
-    let subject: String
     let attempt: Int
     let took: Duration?
 
     /// - Parameter took: the time since the job's first claim or since it was due. Nil if the job ended without running.
-    package init(_ kind: Kind, job: Job, subject: String, attempt: Int, took: Duration? = nil) {
+    package init(_ kind: Kind, job: Job, attempt: Int, took: Duration? = nil) {
         self.kind = kind
         self.job = job
-        self.subject = subject
         self.attempt = attempt
         self.took = took
     }
@@ -47,10 +45,9 @@ package struct SubjectEvent: Sendable {
     package func message(of result: JobResult? = nil) -> AMQPMessage {
         let type = "subject.\(kind.rawValue)"
         let body = CloudEvent.document(
-            id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: subject,
+            id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: job.key,
             time: result?.finishedAt
         ) { json in
-            json.member("for", subject)
             json.member("job", job.type.name)
             json.member("key", job.key)
             json.member("attempt", attempt)

@@ -25,7 +25,7 @@ package struct Schema: Sendable {
         name: "engine", tables: EmbeddedText.tables_sql,
         functions: [
             EmbeddedText.timeline_sql, EmbeddedText.jobs_sql, EmbeddedText.job_control_sql, EmbeddedText.locks_sql,
-            EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql,
+            EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql, EmbeddedText.erasing_sql,
         ])
 
     /// FNV-1a, without indentation, empty lines and lines that are comments. So you can edit those without a migration.

@@ -142,7 +142,10 @@ struct JobMessageTests {
 @Suite("Dead letters")
 struct DeadLetterTests {
     private struct Notice: Decodable {
-        struct Content: Decodable { var job, key, outcome, reason, message: String }
+        struct Content: Decodable {
+            var job, key, outcome, reason: String
+            var message: String?
+        }
         var type, subject: String
         var data: Content
     }
@@ -241,7 +244,8 @@ struct DeadLetterTests {
             let event = try JSONDecoder().decode(Notice.self, from: Data(notice.body))
             #expect((event.type, event.subject) == ("gaia.job.rejected", "k-ä"))
             #expect((event.data.job, event.data.key, event.data.outcome) == ("api.request.v1", "k-ä", "rejected"))
-            #expect((event.data.reason, event.data.message) == ("invalid-json", "no \"JSON\""))
+            #expect(event.data.reason == "invalid-json")
+            #expect(event.data.message == (notice.exchange.isEmpty ? "no \"JSON\"" : nil))
         }
         #expect(rejection.notices(delivery(full.message(), flaws: .invalidUTF8), worker: "w").count == 1)
         #expect(rejection.notices(delivery(plain.message()), worker: "w").count == 1)
@@ -292,7 +296,8 @@ struct AnswerTests {
             var data: Content
         }
         let message = JobEvent(
-            kind, job: full, attempt: 2, content: ("error", #"{"code":"x"}"#),
+            kind, job: full, attempt: 2,
+            content: ("error", #"{"code":"x","\#(kind == .progress ? "note" : "message")":"Ada"}"#),
             delay: kind == .retrying ? .seconds(3) : nil
         )
         .message()
@@ -301,7 +306,7 @@ struct AnswerTests {
         #expect(UUID(uuidString: event.id) != nil && event.type == "gaia.job.\(kind.rawValue)")
         #expect((event.data.job, event.data.key, event.data.attempt) == ("api.request.v1", "k-ä", 2))
         #expect(event.data.retryInMilliseconds == (kind == .retrying ? 3_000 : nil))
-        #expect(event.data.for == "class 4b")
+        #expect(event.data.for == nil)
         #expect(event.data.error == ["code": "x"])
     }
 

@@ -178,7 +178,7 @@ struct SubjectEventTests {
             #expect(told["retried"]?.isSuperset(of: ["retried", "done"]) == true)
             #expect(told["silent"] == nil)
             let slow = try #require(letters.first { $0.type == "gaia.subject.slow" && $0.key == "slow" })
-            #expect(slow.document["subject"]?.string == "user/2" && slow.document["data"]?["for"]?.string == "user/2")
+            #expect(slow.document["subject"]?.string == "slow" && slow.document["data"]?["for"] == nil)
             #expect((slow.document["data"]?["took_ms"]?.int ?? 0) >= 700)
         }
     }

@@ -175,7 +175,8 @@ select w.position, j.state, j.type = w.type as same_type,
         end as payload,
     j.state = 'discarded' and j.claimed_at is null as is_free,
     -- False if somebody changed the payload by hand.
-    coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound
+    coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound,
+    j.erased and not (j.state = 'discarded' and j.claimed_at is null) as is_erased
 from gaia.job j
 join unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as w (subsystem, key, type, payload, position)
   on j.subsystem = w.subsystem and j.key = w.key;
@@ -219,7 +220,8 @@ from requests c
 cross join lateral (
     select * from gaia.job where subsystem = c.subsystem and key = c.key offset 0
 ) j
-where j.state = 'running' and j.worker = $1 and j.epoch = $2;
+-- An erasure ends a job while its handler still runs.
+where (j.state = 'running' or j.state = 'cancelled' and j.erased) and j.worker = $1 and j.epoch = $2;
 
 -- name: wait
 -- Adds a waiter for the end of a job. The job's row is locked meanwhile, so either the job's completion sees the waiter, or this

@@ -16,7 +16,8 @@ with seen as materialized (
         end as verdict
     from gaia.job j
     where j.subsystem = $1 and j.key = $2 and j.type = $3
-      and (j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8)
+      and (j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8
+        or j.erased and j.state in ('succeeded', 'cancelled'))
     for no key update
 ), scheduled as (
     -- It may have been published just before the database's clock went back. With a new time the row is not deleted, and the job

@@ -92,7 +92,7 @@ begin
         return 'scheduled';
     end if;
     begin
-        is_same := existing.type = type and existing.payload::jsonb = payload;
+        is_same := existing.type = type and (existing.erased or existing.payload::jsonb = payload);
     exception when data_exception then
         -- The existing payload is valid JSON that jsonb cannot store, such as "\u0000". So it differs from this one.
         is_same := false;

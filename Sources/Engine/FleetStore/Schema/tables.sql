@@ -123,6 +123,11 @@ create table gaia.job (
     -- The progress that the handler last reported.
     progress jsonb,
 
+    -- Hashes of the people that the payload declares: see erasing.sql.
+    people bigint[],
+    -- A person was erased from the job. Its payload has changed, so any payload with its type and key counts as a repeat.
+    erased boolean not null default false,
+
     primary key (subsystem, key),
     -- Each state has the columns that programs rely on.
     constraint job_complete check (case state
@@ -137,6 +142,15 @@ create table gaia.job (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
+-- Only jobs that are for people have entries. An attempt changes neither column.
+create index job_subject on gaia.job (subject) where subject is not null;
+create index job_people on gaia.job using gin (people) where people is not null;
+
+-- The member of a type's payload that has the id of a person. With `list`, each entry of that list has the member.
+create table gaia.person_field (type text primary key, member text not null, list text);
+
+-- People who are erased, by the SHA-256 of their id. Their jobs are cancelled when they arrive.
+create table gaia.erased_person (hash bytea primary key, at timestamptz not null default now());
 
 -- Jobs that the leading dispatcher publishes when they are due. Rows are small and short-lived.
 create table gaia.scheduled_job (

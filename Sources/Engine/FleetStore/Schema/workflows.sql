@@ -115,7 +115,12 @@ begin
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
         return false;
     end if;
-    update gaia.job set not_before = gaia.never(), due_at = not_before where subsystem = the_subsystem and key = the_key;
+    update gaia.job set not_before = gaia.never(), due_at = not_before
+    where subsystem = the_subsystem and key = the_key and finished_at is null;
+    -- The job of an erased person has ended already.
+    if not found then
+        perform gaia.publish_now(the_subsystem, the_key);
+    end if;
     return true;
 end $$;
 
@@ -170,7 +175,8 @@ begin
     return answer;
 end $$;
 
--- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Returns
+-- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Those
+-- without a subject get the attempt's, so that they are erased with it. Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
 -- - 'absent': there is no job `next`;
@@ -185,6 +191,7 @@ declare
         select jsonb_agg(jsonb_build_object('job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always))
         from jsonb_array_elements(jobs) j);
     child jsonb;
+    the_subject text;
 begin
     if next_key is not null then
         -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
@@ -193,7 +200,7 @@ begin
             return 'absent';
         end if;
     end if;
-    perform from gaia.job j
+    select j.subject into the_subject from gaia.job j
     where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
       and gaia.lock_lives(j.worker, j.epoch, null);
     if not found then
@@ -208,7 +215,7 @@ begin
     for child in select j from jsonb_array_elements(jobs) j order by split_part(j ->> 'type', '.', 1), j ->> 'key' loop
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
-            child ->> 'subject', coalesce((child ->> 'max_attempts')::integer, 0),
+            coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
             (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent') = 'scheduled' then
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent
             where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';
@@ -244,7 +251,7 @@ declare
     was_blocked boolean;
     release_at timestamptz;
 begin
-    select j.type, j.subject, j.not_before, j.due_at into job
+    select j.type, j.not_before, j.due_at into job
     from gaia.job j where j.subsystem = the_subsystem and j.key = the_key for no key update skip locked;
     if not found and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
         return false;
@@ -274,8 +281,7 @@ begin
     end if;
     if cause.verdict = 'blocked' and not was_blocked then
         insert into gaia.outbox (topic, type, subject, data)
-        values ('job.blocked', 'job.blocked', the_key, jsonb_strip_nulls(jsonb_build_object(
-            'job', job.type, 'key', the_key, 'for', job.subject, 'upstream', cause.upstream)));
+        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('job', job.type, 'key', the_key, 'upstream', cause.upstream));
     end if;
 
     -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.

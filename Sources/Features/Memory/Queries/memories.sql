@@ -13,6 +13,10 @@ select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json
 -- $1 principal; $2 user or $3 id
 select gaia.memory_delete($1, $2::text, $3::int8);
 
+-- name: forget
+-- $1 person
+select gaia.memory_forget($1, 1000);
+
 -- name: read
 -- Memories by id, and optionally those that have replaced them.
 -- $1 principal, $2 ids, $3 whether to add the replacements

@@ -67,6 +67,9 @@ begin
             (select string_agg(cfgname, ', ' order by cfgname) from pg_ts_config where pg_ts_config_is_visible(oid))
             using errcode = 'GM422';
     end if;
+    if gaia.erased_among(array[the_user, substring(the_principal from '^user:(.*)')]) <> '{}' then
+        raise exception 'this user is erased; to store memories again: gaia forget ID --lift' using errcode = 'GM409';
+    end if;
     loop
         select * into u from gaia.memory_user where principal = the_principal and name = the_user for no key update;
         exit when found;
@@ -182,7 +185,7 @@ begin
     -- A newer job can have the key of one that has aged out.
     keys := array(
         select n.key from gaia.memory_job n
-        join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at
+        join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at and not j.erased
         where n.owner = u.id and (the_id is null or the_id = any (n.memories)));
     -- A running job would write the text into its output after the deletion. It ends within milliseconds, unless its worker died.
     for round in 1..100 loop
@@ -216,6 +219,27 @@ begin
     update gaia.memory set replaced_by = null where owner = u.id and ended_at is not null and replaced_by = the_id;
     update gaia.memory_user set memories = memories - 1, vector_removals = vector_removals + 1 where id = u.id;
     return 1;
+end $$;
+
+select gaia.declare_people('memory.store.v1', 'user'), gaia.declare_people('memory.search.v1', 'user');
+
+-- Deletes some memories about a person, of any principal, or that the person has stored. Returns how many, or null if none is left.
+create or replace function gaia.memory_forget(person text, memories_max integer) returns integer
+language plpgsql as $$
+declare
+    u gaia.memory_user;
+    deleted integer;
+begin
+    select * into u from gaia.memory_user where name = person or principal = 'user:' || person limit 1 for update;
+    if not found then
+        return null;
+    elsif u.memories <= memories_max then
+        return gaia.memory_delete(u.principal, u.name, null);
+    end if;
+    delete from gaia.memory where id = any (array(select id from gaia.memory where owner = u.id order by id limit memories_max));
+    get diagnostics deleted = row_count;
+    update gaia.memory_user set memories = memories - memories_max, vector_removals = vector_removals + 1 where id = u.id;
+    return deleted;
 end $$;
 
 -- Registers a model. The leader then embeds all memories with it.

@@ -12,6 +12,7 @@ create table gaia.memory_user (
     vector_removals bigint not null default 0,
     unique (principal, name)
 ) with (fillfactor = 50);
+create index memory_user_name on gaia.memory_user (name);
 
 -- The free space lets access counts change without new index entries.
 create table gaia.memory (

@@ -26,6 +26,8 @@ begin
 end $$;
 create or replace trigger job_task after delete on gaia.job
 for each row when (old.subsystem = 'session') execute function gaia.delete_task();
+create or replace trigger job_task_erased after update of payload on gaia.job
+for each row when (new.subsystem = 'session' and new.erased and new.finished_at is not null) execute function gaia.delete_task();
 
 -- Pull workers whose epoch has not ended. Only those with the status 'ready' get jobs.
 create or replace view gaia.live_pull_worker as
@@ -191,7 +193,8 @@ begin
         or j.state = 'running' and not exists (
             select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))
     returning j.* into stored;
-    if not found then
+    -- The job of an erased person ends when it is stored.
+    if not found or stored.state = 'cancelled' then
         return 'other';
     end if;
 

@@ -31,7 +31,7 @@ select usability.set_consent($1, $2);
 
 -- name: forget
 -- $1 learner
-select events, jobs_left from usability.forget($1);
+select what, deleted from usability.forget($1, 5000);
 
 -- name: prune
 -- Deletes some old rows. Returns whether that was all.

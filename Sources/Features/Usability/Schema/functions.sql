@@ -333,12 +333,15 @@ begin
 end
 $$;
 
--- Allows or refuses to store data about a learner. Commit a refusal at once: until then, no events of any learner are stored.
+-- Allows or refuses to store data about a learner. Commit a refusal at once: until then, no events of any learner are stored. Consent
+-- also lifts an erasure, or the learner's jobs would still be cancelled.
 create or replace function usability.set_consent(learner text, is_granted boolean) returns void language sql as $$
     select usability.lock_consent(false);
 
     insert into usability.consent (learner_hash, is_granted) values (usability.hash($1), $2)
     on conflict (learner_hash) do update set is_granted = $2, at = now();
+
+    delete from gaia.erased_person where hash = gaia.person_hash($1) and $2;
 
     update usability.member set state = 'away', since = now(), has_alert = false where learner = $1 and not $2;
 
@@ -347,32 +350,41 @@ create or replace function usability.set_consent(learner text, is_granted boolea
     update usability.alert set state = 'ended', closed_at = now(), outcome = 'left' where learner = $1 and closed_at is null and not $2
 $$;
 
--- Deletes everything about a learner who has refused consent, and the finished jobs that brought it. Other jobs can have events of
--- other learners that are not stored yet, so it only returns their keys.
-create or replace function usability.forget(learner_id text, out events bigint, out jobs_left text[]) language plpgsql as $$
+select gaia.declare_people('usability.record.v1', 'learner', list => 'events'), gaia.declare_people('usability.rate.v1', 'learner');
+
+-- Deletes some of the data about a learner who has refused consent. Returns what and how many; no row if nothing is left.
+create or replace function usability.forget(learner_id text, rows_max integer) returns table (what text, deleted bigint)
+language plpgsql as $$
 declare
     classes constant text[] := array(select class from usability.member where learner = learner_id);
 begin
     if not exists (select from usability.consent where learner_hash = usability.hash(learner_id) and not is_granted) then
         raise exception 'the learner has not refused consent' using hint = 'first commit usability.set_consent(LEARNER, false)';
     end if;
-    with named as materialized (
-        select key from gaia.job
-        where subsystem = 'usability'
-          and payload ~ format('"learner": ?"?%s[",}]', regexp_replace(learner_id, '\W', '\\\&', 'g'))
-    ), deleted as (
-        delete from gaia.job j
-        where j.subsystem = 'usability' and j.key = any (array(select key from named)) and j.finished_at is not null
-          and not exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key)
-          and not exists (select from gaia.scheduled_job s where s.subsystem = j.subsystem and s.key = j.key)
-        returning key
-    )
-    select array(select key from named except select key from deleted order by 1) into jobs_left;
-    delete from usability.event where learner = learner_id;
-    get diagnostics events = row_count;
-    delete from usability.rating where learner = learner_id;
-    delete from usability.progress where class = any (classes) and learner = learner_id;
-    update usability.snapshot set learners = learners - learner_id where class = any (classes) and learners ? learner_id;
-    delete from usability.member where learner = learner_id;
+    delete from usability.event
+    where learner = learner_id and at <= (
+        select max(at) from (select at from usability.event where learner = learner_id order by at limit rows_max) oldest);
+    get diagnostics deleted = row_count;
+    return query select 'events', deleted where deleted > 0;
+    if found then
+        return;
+    end if;
+    update usability.snapshot set learners = learners - learner_id
+    where ctid = any (array(select ctid from usability.snapshot where class = any (classes) and learners ? learner_id limit rows_max));
+    get diagnostics deleted = row_count;
+    return query select 'entries in snapshots', deleted where deleted > 0;
+    if found then
+        return;
+    end if;
+    -- Members come last, because the snapshots are found through them.
+    return query
+    with ratings as (delete from usability.rating where learner = learner_id returning 1),
+        items as (delete from usability.progress where class = any (classes) and learner = learner_id returning 1),
+        alerts as (select from usability.alert where learner = learner_id),
+        members as (delete from usability.member where learner = learner_id returning 1)
+    select 'ratings', count(*) from ratings having count(*) > 0
+    union all select 'entries in heat maps', count(*) from items having count(*) > 0
+    union all select 'alerts', count(*) from alerts having count(*) > 0
+    union all select 'memberships of classes', count(*) from members having count(*) > 0;
 end
 $$;

@@ -1,0 +1,71 @@
+import FleetModel
+import PostgresClient
+
+/// The steps of `gaia forget` in the ledger. Each is safe to repeat.
+extension FleetStore {
+    /// A batch keeps its jobs locked, and a payload can have a megabyte.
+    private static let erasedJobsMax: Int32 = 100
+    private static let erasePause: Duration = .milliseconds(50)
+
+    /// From now on, no job of this person is stored.
+    ///
+    /// - Returns: how many transactions are still open after `patience` that can have stored something about them before.
+    package func beginErasure(of person: String, patience: Duration) async throws -> Int {
+        func writers() async throws -> Set<String> {
+            Set(try await pool.execute(SQL.eraseWriters).map { try $0.get(0, as: String.self) })
+        }
+        try await pool.execute(SQL.eraseBegin, [.text(person)])
+        var open = try await writers()
+        let end = ContinuousClock.now + patience
+        while !open.isEmpty, ContinuousClock.now < end {
+            try await Task.sleep(for: Self.erasePause)
+            open.formIntersection(try await writers())
+        }
+        return open.count
+    }
+
+    /// Accepts jobs of this person again.
+    ///
+    /// - Returns: false if they were not erased.
+    package func liftErasure(of person: String) async throws -> Bool {
+        try await pool.execute(SQL.eraseLift, [.text(person)]).affectedRows > 0
+    }
+
+    /// Follows ``beginErasure(of:patience:)``.
+    ///
+    /// - Returns: how many jobs were erased, and how many another transaction has kept locked for `patience`.
+    package func eraseJobs(of person: String, patience: Duration) async throws -> (erased: Int, locked: Int) {
+        var (erased, end) = (0, ContinuousClock.now + patience)
+        while true {
+            let count: Int = try await pool.execute(SQL.eraseJobs, [.text(person), .int32(Self.erasedJobsMax)]).only()
+                .get(0)
+            if count > 0 {
+                (erased, end) = (erased + count, .now + patience)
+                continue
+            }
+            let left: Int = try await pool.execute(SQL.eraseJobsLeft, [.text(person)]).only().get(0)
+            if left == 0 || ContinuousClock.now >= end { return (erased, left) }
+            try await Task.sleep(for: Self.erasePause)
+        }
+    }
+
+    /// - Returns: how many schedules named an erased person.
+    package func eraseSchedules() async throws -> Int { try await pool.execute(SQL.eraseSchedules).only().get(0) }
+
+    /// - Returns: how many lines under Activity had one of these actors.
+    package func eraseActions(by actors: [String]) async throws -> Int {
+        try await pool.execute(SQL.eraseActions, [.textArray(actors)]).affectedRows
+    }
+
+    /// For jobs outside the ledger: whether each is only for erased people, and whether it declares none of them.
+    package func screen(_ jobs: [(type: String, subject: String?, payload: String)]) async throws
+        -> [(isErased: Bool, isClean: Bool)]
+    {
+        // PostgreSQL refuses U+0000 in a text.
+        func texts(_ values: [String?]) -> PostgresValue {
+            .textArray(values.map { $0.map { String(decoding: $0.utf8.map { max($0, 1) }, as: UTF8.self) } })
+        }
+        let values = [texts(jobs.map(\.type)), texts(jobs.map(\.subject)), texts(jobs.map(\.payload))]
+        return try await pool.execute(SQL.eraseScreen, values).map { try (isErased: $0.get(0), isClean: $0.get(1)) }
+    }
+}

@@ -1,0 +1,49 @@
+-- Erases a person from the ledger. The rules are in Schema/erasing.sql.
+
+-- name: eraseBegin
+-- $1 id
+insert into gaia.erased_person (hash) values (gaia.person_hash($1)) on conflict do nothing;
+
+-- name: eraseLift
+-- $1 id
+delete from gaia.erased_person where hash = gaia.person_hash($1);
+
+-- name: eraseWriters
+-- The open transactions that store data about people: see gaia.erased_among.
+select distinct virtualtransaction from pg_locks
+where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
+  and database = (select oid from pg_database where datname = current_database());
+
+-- name: eraseJobs
+-- $1 id, $2 at most
+select gaia.erase_jobs($1, $2);
+
+-- name: eraseJobsLeft
+-- $1 id
+select count(*) from gaia.job where subject = $1 or people @> array[hashtextextended($1, 0)];
+
+-- name: eraseSchedules
+-- Removes the schedules of erased people, and their entries in the schedules that they share with others.
+with screened as materialized (
+    select name, payload, gaia.without_erased(type, subject, payload) as rest
+    from gaia.cron
+    where subject is not null or type in (select type from gaia.person_field)
+), removed as (
+    delete from gaia.cron c using screened s where c.name = s.name and s.rest is null
+), changed as (
+    update gaia.cron c set payload = s.rest from screened s where c.name = s.name and s.rest <> s.payload and c.payload = s.payload
+)
+select count(*) from screened where rest is distinct from payload;
+
+-- name: eraseActions
+-- Removes a person from the record of what they did.
+-- $1 the names under which they can have acted
+update gaia.operator_action set actor = '(erased)' where actor = any ($1::text[]);
+
+-- name: eraseScreen
+-- For each job of a message: whether it is only for erased people, and whether it names none.
+-- $1 types, $2 subjects, $3 payloads
+select rest is null as is_erased, rest is not distinct from payload as is_clean
+from unnest($1::text[], $2::text[], $3::text[]) with ordinality as m (type, subject, payload, position)
+cross join lateral (select gaia.without_erased(type, subject, payload) as rest offset 0) r
+order by position;

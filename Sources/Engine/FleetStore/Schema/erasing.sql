@@ -1,0 +1,185 @@
+-- Erasing a person: see docs/erasing.md. A job belongs to its subject, and to the people in the members that its type declares.
+--
+-- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
+-- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
+
+create or replace function gaia.person_hash(id text) returns bytea
+language sql stable as $$ select sha256(convert_to(id, 'UTF8')) $$;
+
+-- Which of these people are erased. Call it in each transaction that stores data about them: `gaia forget` waits for the
+-- transactions that hold this lock, because they may have got their answer before the erasure. The lock class spells "GAIE".
+create or replace function gaia.erased_among(ids text[]) returns text[]
+language plpgsql set enable_seqscan = off set jit = off as $$
+begin
+    perform pg_advisory_xact_lock_shared(1195460933, 0);
+    return array(
+        select id from unnest(ids) id where exists (select from gaia.erased_person where hash = gaia.person_hash(id) offset 0));
+end $$;
+
+-- PostgreSQL cannot look into JSON that has "\u0000" or half of a surrogate pair, so these become replacement characters.
+create or replace function gaia.readable_json(payload text) returns json
+language sql immutable as $$
+    select case when strpos(payload, '\u') = 0 then payload
+        else regexp_replace(payload, '\\u0000|\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]..', '\\ufffd', 'gi') end::json
+$$;
+
+-- The people that a payload declares. Null if there are none, or if it does not have the declared shape.
+create or replace function gaia.people_in(the_type text, payload text) returns text[]
+language plpgsql stable as $$
+declare
+    field gaia.person_field;
+begin
+    select * into field from gaia.person_field where type = the_type;
+    if not found then
+        return null;
+    end if;
+    begin
+        return (
+            select array_agg(distinct id)
+            from (
+                select gaia.readable_json(payload) ->> field.member where field.list is null
+                union all
+                select e ->> field.member from json_array_elements(gaia.readable_json(payload) -> field.list) e
+                where field.list is not null
+            ) person (id)
+            where id is not null);
+    exception when data_exception or program_limit_exceeded then
+        return null;
+    end;
+end $$;
+
+-- A payload without the entries of erased people. Null if the job is for nobody else, so that nothing of it can stay.
+create or replace function gaia.without_erased(the_type text, subject text, payload text) returns text
+language plpgsql as $$
+declare
+    people constant text[] := gaia.people_in(the_type, payload);
+    erased constant text[] := gaia.erased_among(people || subject);
+    field gaia.person_field;
+begin
+    if erased = '{}' then
+        return payload;
+    elsif subject = any (erased) or people <@ erased then
+        return null;
+    end if;
+    select * into field from gaia.person_field where type = the_type;
+    return (
+        select '{' || string_agg(to_json(m.key) || ':' || case when m.key = field.list and json_typeof(m.value) = 'array' then (
+                select '[' || coalesce(string_agg(e::text, ',' order by n), '') || ']'
+                from json_array_elements(m.value) with ordinality as entry (e, n)
+                where (e ->> field.member = any (erased)) is not true)
+            else m.value::text end, ',' order by m.n) || '}'
+        from json_each(gaia.readable_json(payload)) with ordinality as m (key, value, n));
+end $$;
+
+-- Notes whom a job declares, and removes those who are erased. A job that is for others too goes on without them. Any other is
+-- cancelled unless it has succeeded, so that nobody can replay it. It runs with the owner's rights, for every role that can enqueue.
+create or replace function gaia.screen_job() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    people text[] := gaia.people_in(new.type, new.payload);
+    rest text;
+begin
+    if gaia.erased_among(people || new.subject) <> '{}'
+        -- A claim compares this row with the stored one, which `gaia forget` finds by itself.
+        and (tg_op = 'UPDATE' or not exists (select from gaia.job where subsystem = new.subsystem and key = new.key))
+    then
+        rest := gaia.without_erased(new.type, new.subject, new.payload);
+        people := gaia.people_in(new.type, rest);
+        new.erased := true;
+        new.payload := coalesce(rest, '{}');
+        -- The dispatcher must still check a job from SQL that goes on.
+        new.payload_hash := case when rest is null or new.payload_hash is not null then sha256(convert_to(new.payload, 'UTF8')) end;
+        new.output := case when new.output is not null then 'null' end;
+        new.progress := null;
+        new.errors := (
+            select coalesce(jsonb_agg(e || '{"message": "(erased)"}' order by n), '[]')
+            from jsonb_array_elements(new.errors) with ordinality as error (e, n));
+        if rest is null then
+            new.subject := null;
+            new.producer := null;
+        end if;
+        if rest is null and new.state <> 'succeeded' then
+            new.state := 'cancelled';
+            new.attempt := case when tg_op = 'UPDATE' then new.attempt else 0 end;
+            new.token := new.token + 1;
+            new.not_before := null;
+            new.finished_at := coalesce(new.finished_at, now());
+            new.errors := jsonb_build_array(jsonb_build_object(
+                'kind', 'cancelled', 'code', 'erased', 'message', 'the person that it was for is erased', 'attempt', new.attempt,
+                'worker', '', 'at', gaia.time_text(now())));
+        end if;
+    end if;
+    new.people := (select array_agg(hashtextextended(id, 0)) from unnest(people) id);
+    return new;
+end $$;
+
+-- The condition lists the declared types, so that other jobs without a subject do not call the function.
+create or replace function gaia.watch_people() returns void
+language plpgsql as $$
+begin
+    execute format(
+        'create or replace trigger job_people before insert or update of payload on gaia.job for each row
+        when (new.subject is not null or new.type = any (%L::text[])) execute function gaia.screen_job()',
+        array(select type from gaia.person_field order by type));
+end $$;
+select gaia.watch_people();
+
+-- Declares that jobs of a type name a person in a member of their payload, or in that member of each entry of a list. It holds for
+-- jobs that are written from now on. Only the owner of the schema can call it.
+--   select gaia.declare_people('shop.ship.v1', 'customer', list => 'parcels');
+create or replace function gaia.declare_people(type text, member text, list text default null) returns void
+language sql as $$
+    insert into gaia.person_field values ($1, $2, $3) on conflict on constraint person_field_pkey do update set member = $2, list = $3;
+    select gaia.watch_people();
+$$;
+
+-- Erases a person from some of their jobs, and returns how many. Jobs that another transaction has locked are left out.
+create or replace function gaia.erase_jobs(id text, jobs_max integer) returns integer
+language plpgsql set enable_seqscan = off set jit = off as $$
+declare
+    subsystems text[];
+    keys text[];
+    states text[];
+begin
+    if gaia.erased_among(array[id]) = '{}' then
+        raise exception 'the erasure was lifted while it ran; start it again' using errcode = 'object_not_in_prerequisite_state';
+    end if;
+    select array_agg(subsystem), array_agg(key), array_agg(state) into subsystems, keys, states
+    from (
+        select subsystem, key, state from gaia.job
+        where subject = id or people @> array[hashtextextended(id, 0)]
+        limit jobs_max
+        for no key update skip locked
+    ) j;
+    with erased as (
+        update gaia.job j set payload = j.payload, people = null
+        from unnest(subsystems, keys, states) as o (subsystem, key, state)
+        where j.subsystem = o.subsystem and j.key = o.key
+        returning j.subsystem, j.key, j.state, o.state as old_state
+    ), ended as materialized (
+        select * from erased where state = 'cancelled' and old_state in ('scheduled', 'queued', 'running', 'retrying')
+    ), answers as (
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason) select subsystem, key, now(), 'answer' from ended
+        on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
+    ), cancellations as (
+        -- This stops a running handler, and replaces the reason of an earlier request.
+        insert into gaia.cancellation (subsystem, key, reason)
+        select subsystem, key, '(erased)' from erased e
+        where (state, old_state) = ('cancelled', 'running')
+           or exists (select from gaia.cancellation c where c.subsystem = e.subsystem and c.key = e.key offset 0)
+        on conflict (subsystem, key) do update set reason = excluded.reason, requested_at = now()
+    ), offers as (
+        delete from gaia.backlog b using ended e where b.subsystem = e.subsystem and b.key = e.key
+    ), claims as (
+        delete from gaia.remote_claim c using ended e where c.subsystem = e.subsystem and c.key = e.key
+    ), failures as (
+        delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
+    )
+    update gaia.discarded_job d set message = '(erased)'
+    from erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'discarded';
+    perform pg_notify('gaia_scheduled_job', ''), pg_notify('gaia_control', '');
+    return coalesce(cardinality(keys), 0);
+end $$;
+
+revoke execute on function gaia.erased_among, gaia.without_erased, gaia.screen_job, gaia.watch_people, gaia.declare_people,
+    gaia.erase_jobs from public;
