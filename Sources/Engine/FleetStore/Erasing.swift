@@ -57,15 +57,15 @@ extension FleetStore {
         try await pool.execute(SQL.eraseActions, [.textArray(actors)]).affectedRows
     }
 
-    /// For jobs outside the ledger: whether each is only for erased people, and whether it declares none of them.
+    /// For jobs outside the ledger: whether each declares an erased person, and if it is for others too, its payload without them.
     package func screen(_ jobs: [(type: String, subject: String?, payload: String)]) async throws
-        -> [(isErased: Bool, isClean: Bool)]
+        -> [(namesErased: Bool, rest: String?)]
     {
         // PostgreSQL refuses U+0000 in a text.
         func texts(_ values: [String?]) -> PostgresValue {
             .textArray(values.map { $0.map { String(decoding: $0.utf8.map { max($0, 1) }, as: UTF8.self) } })
         }
         let values = [texts(jobs.map(\.type)), texts(jobs.map(\.subject)), texts(jobs.map(\.payload))]
-        return try await pool.execute(SQL.eraseScreen, values).map { try (isErased: $0.get(0), isClean: $0.get(1)) }
+        return try await pool.execute(SQL.eraseScreen, values).map { try (namesErased: $0.get(0), rest: $0.get(1)) }
     }
 }

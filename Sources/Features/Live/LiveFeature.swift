@@ -4,6 +4,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetPages
+import FleetStore
 import FleetWeb
 
 /// Events for browsers and apps, over WebSockets and server-sent events.
@@ -15,6 +16,14 @@ package struct LiveFeature: Feature {
     package init() {}
 
     package var topology: AMQPTopology { LiveStream.topology }
+
+    package func forget(_: String, in _: FleetStore) -> [Erasure] {
+        let detail = """
+            events that your applications and clients have published, with their topics and senders, and the keys of jobs. The \
+            broker deletes each file of 8 MB when it is full and 24 hours old. To remove all events now, delete the stream
+            """
+        return [Erasure(LiveStream.name, .expires, detail)]
+    }
 
     package func web(_ context: WebContext) throws -> (any WebPart)? { try LiveHub(context) }
 

@@ -40,6 +40,18 @@ package struct MemoryFeature: Feature, BehindGateway {
         [StatementDuty(name, SQL.tick, store: context.store)]
     }
 
+    package func forget(_ person: String, in store: FleetStore) async throws -> [Erasure] {
+        var total = 0
+        while let count = try await store.pool.execute(SQL.forget, [.text(person)]).first?.get(0, as: Int?.self) {
+            total += count
+        }
+        return [
+            Erasure(name, .removed, "memories of all principals, with their vectors", count: total),
+            Erasure(name, .expires, "vectors in the RAM of processes, within 11 minutes; no search uses them"),
+            Erasure(name, .unreachable, "texts that were sent to an embedding service"),
+        ]
+    }
+
     package func tools(_ context: MCPContext) -> MCPToolSet? {
         MCPToolSet(instructions: MemoryTools.instructions, tools: MemoryTools(context: context).tools)
     }

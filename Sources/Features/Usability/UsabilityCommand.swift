@@ -8,7 +8,7 @@ import FleetStore
 struct UsabilityCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "usability", abstract: "Manage classes and the data of learners, and evaluate struggle detection.",
-        subcommands: [SetClass.self, Classes.self, Consent.self, Forget.self, Evaluate.self, Simulate.self])
+        subcommands: [SetClass.self, Classes.self, Consent.self, Evaluate.self, Simulate.self])
 
     struct SetClass: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -67,7 +67,7 @@ struct UsabilityCommand: AsyncParsableCommand {
     struct Consent: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Record that data about these learners can be stored.",
-            discussion: "You need this with usability.require_consent, and after 'gaia usability forget'.")
+            discussion: "You need this with usability.require_consent, and after 'gaia forget'.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The learners, as events name them.", transform: checked(Field.check(learner:)))
@@ -79,33 +79,6 @@ struct UsabilityCommand: AsyncParsableCommand {
                     try await store.grantConsent(learner)
                     Terminal.print("data about \(learner) is stored from now on")
                 }
-            }
-        }
-    }
-
-    struct Forget: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(
-            abstract: "Withdraw a learner's consent and delete all their data.",
-            discussion: "This cannot be undone. It reads all usability jobs in the ledger, which can take minutes.")
-
-        @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The learner, as events name them.", transform: checked(Field.check(learner:)))
-        var learner: String
-
-        func run() async throws {
-            try await settings.withUsability(statementTimeout: .seconds(3_600)) { store in
-                let (events, jobs) = try await store.forget(learner)
-                Terminal.print(
-                    events > 0
-                        ? "the data of '\(learner)' was deleted (events: \(events))"
-                        : "there were no events of '\(learner)'; check the id")
-                Terminal.print("nothing is stored for this id until: gaia usability consent \(learner)")
-                if jobs.isEmpty { return }
-                throw ProcessFailure(
-                    .refused,
-                    "unfinished or failed jobs still name the learner (\(jobs.count)): "
-                        + jobs.prefix(10).map { "usability/\($0)" }.joined(separator: ", ")
-                        + "; wait for them or use 'gaia dead drop', then run this again")
             }
         }
     }
@@ -122,10 +95,10 @@ private func nameOrNothing(_ text: String) throws -> String { text.isEmpty ? tex
 
 extension SettingsOptions {
     fileprivate func withUsability(
-        statementTimeout: Duration? = nil, _ body: @Sendable (UsabilityStore) async throws -> Void
+        _ body: @Sendable (UsabilityStore) async throws -> Void
     ) async throws {
         try await report {
-            try await load().withStore("gaia usability", statementTimeout: statementTimeout) { store in
+            try await load().withStore("gaia usability") { store in
                 try await store.requireSchema([.engine, .usability])
                 try await body(UsabilityStore(pool: store.pool))
             }

@@ -33,6 +33,13 @@ package struct UsabilityFeature: Feature {
         ClassPages.part
     }
 
+    package func forget(_ person: String, in store: FleetStore) async throws -> [Erasure] {
+        let counts = try await UsabilityStore(pool: store.pool).forget(person)
+        return counts.sorted { $0.key < $1.key }.map { Erasure(name, .removed, $0.key, count: $0.value) } + [
+            Erasure(name, .unreachable, "counts by lesson, and a refusal of consent under the SHA-256 of the id")
+        ]
+    }
+
     /// Takes snapshots of classes, escalates alerts, and asks the workers to review silent learners. This is not a job, because it must
     /// also happen while no worker runs. The rules are in `usability.tick`.
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {

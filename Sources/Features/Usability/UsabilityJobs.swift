@@ -228,7 +228,6 @@ package enum Field {
     /// It is a word of event topics, so it has no dots.
     package static func check(classID: String) throws(InvalidParameters) { try check("class", classID, "_@:|-") }
 
-    /// JSON encoders escape none of these characters, so `usability.forget` can find the id in payloads.
     package static func check(learner: String) throws(InvalidParameters) { try check("learner", learner, "._@:|-") }
 
     private static func check(_ name: String, _ id: String, _ signs: String) throws(InvalidParameters) {

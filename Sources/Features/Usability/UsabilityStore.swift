@@ -46,12 +46,16 @@ package struct UsabilityStore: Sendable {
 
     /// Withdraws a learner's consent and deletes all their data. It is safe to repeat.
     ///
-    /// - Returns: the number of deleted events, and the keys of unfinished or failed jobs whose payloads still name the learner.
-    package func forget(_ learner: String) async throws -> (events: Int, jobsLeft: [String]) {
+    /// - Returns: how many rows of each kind were deleted.
+    package func forget(_ learner: String) async throws -> [String: Int] {
         // A transaction of its own, because it blocks all batches. The deletion can take long, and blocks none.
         try await pool.execute(SQL.consentSet, [.text(learner), .bool(false)])
-        let row = try await pool.execute(SQL.forget, [.text(learner)]).single()
-        return try (row.get(0), row.get(1))
+        var counts = ["events": 0]
+        while true {
+            let rows = try await pool.execute(SQL.forget, [.text(learner)])
+            if rows.isEmpty { return counts }
+            for row in rows { counts[try row.get(0), default: 0] += try row.get(1, as: Int.self) }
+        }
     }
 }
 

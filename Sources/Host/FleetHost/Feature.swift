@@ -67,6 +67,9 @@ package protocol Feature: Sendable {
 
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
+    /// Erases what it has about a person, for all principals, and names what it cannot erase. It must be safe to repeat. The
+    /// person's jobs are erased before, and no new ones run. It is also called while the feature is off, if its schema is current.
+    func forget(_ person: String, in store: FleetStore) async throws -> [Erasure]
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
     func tools(_ context: MCPContext) -> MCPToolSet?
     /// Services that run in each worker, dispatcher and web process. They stop before the process closes its store.
@@ -94,6 +97,7 @@ extension Feature {
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
     package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
+    package func forget(_: String, in _: FleetStore) async throws -> [Erasure] { [] }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }
     package func services(in _: DevelopmentFleet) async throws -> [any Service] { [] }

@@ -67,12 +67,9 @@ struct StorageContractTests {
             for _ in 1...2 { #expect(try await school.store.rate(rating, id: "r")) }
             #expect(try await school.rows("select rating, comment from usability.rating") == ["2,hard"])
             try await school.tick()
-            try await school.run(#"select gaia.enqueue_known('usability.rate.v1', '{"learner": "zoe"}', 'waiting')"#)
-            #expect(try await school.store.forget("zoe") == (10, ["waiting"]))
-
-            try await school.run(
-                "update gaia.job set state = 'cancelled', finished_at = now(); delete from gaia.scheduled_job")
-            #expect(try await school.store.forget("zoe") == (0, []))
+            let counts = try await school.store.forget("zoe")
+            #expect(counts["events"] == 10 && counts["ratings"] == 1 && counts["memberships of classes"] == 2)
+            #expect(try await school.store.forget("zoe") == ["events": 0])
             #expect(try await school.record(events) == RecordOutput(repeated: 1, withheld: 10))
             #expect(try await !school.store.rate(rating, id: "r2"))
             let naming = """
@@ -82,10 +79,6 @@ struct StorageContractTests {
                 """
             #expect(try await school.rows(naming) == [])
             #expect(try await school.alerts() == ["ben,open"])
-            try await school.run(#"select gaia.enqueue_known('usability.rate.v1', '{"learner": 177}', 'number')"#)
-            for id in ["17", "1.7", "177"] {
-                #expect(try await school.store.forget(id).jobsLeft == (id == "177" ? ["number"] : []))
-            }
         }
     }
 

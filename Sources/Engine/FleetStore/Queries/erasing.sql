@@ -41,9 +41,9 @@ select count(*) from screened where rest is distinct from payload;
 update gaia.operator_action set actor = '(erased)' where actor = any ($1::text[]);
 
 -- name: eraseScreen
--- For each job of a message: whether it is only for erased people, and whether it names none.
+-- For each job of a message: whether it names erased people, and if so, what is left of its payload.
 -- $1 types, $2 subjects, $3 payloads
-select rest is null as is_erased, rest is not distinct from payload as is_clean
+select rest is distinct from payload as names_erased, nullif(rest, payload) as rest
 from unnest($1::text[], $2::text[], $3::text[]) with ordinality as m (type, subject, payload, position)
 cross join lateral (select gaia.without_erased(type, subject, payload) as rest offset 0) r
 order by position;

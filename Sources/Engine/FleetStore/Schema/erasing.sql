@@ -20,7 +20,8 @@ end $$;
 create or replace function gaia.readable_json(payload text) returns json
 language sql immutable as $$
     select case when strpos(payload, '\u') = 0 then payload
-        else regexp_replace(payload, '\\u0000|\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]..', '\\ufffd', 'gi') end::json
+        else regexp_replace(
+            payload, '\\u0000|\\ud[89ab]\w\w(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]\w\w', '\\ufffd', 'gi') end::json
 $$;
 
 -- The people that a payload declares. Null if there are none, or if it does not have the declared shape.
