@@ -419,7 +419,7 @@ memory:
 
 # Data about learners. Use the same values for all workers.
 usability:
-  # Store nothing about a learner before 'gaia usability consent'.
+  # Store nothing about a learner before 'gaia usability consent add'.
   require_consent: false
   # How long events, alerts and ratings are kept.
   retention_days: 90

@@ -1,6 +1,6 @@
 """Prints live events, and resumes after a lost connection. It needs the package websockets.
 
-    TOKEN=$(./gaia token live ada) python3 docs/examples/live.py "$GAIA_PULL_URL" broadcast
+    TOKEN=$(./gaia token sign ada --grant topic:broadcast) python3 docs/examples/live.py "$GAIA_URL" broadcast
 """
 import asyncio, json, os, random, sys
 

@@ -54,26 +54,25 @@ final class Dashboard: Sendable {
     }
 
     private var routes: [PageRoute] {
-        var overview = PageRoute("/", menu: "Overview", page: { await self.pages($0).overviewPage() })
+        var overview = PageRoute("/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
         overview.isDatabaseAway = { self.watch.current?.isLedgerAway == true }
-        var jobs = PageRoute("/jobs", menu: "Jobs", page: { try await self.pages($0).jobsPage() })
+        var jobs = PageRoute("/jobs", menu: "Jobs", needs: .grant(.view), page: { try await self.pages($0).jobsPage() })
         jobs.header =
             "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"
         return [
             overview, jobs,
-            PageRoute("/job", page: { try await self.pages($0).jobPage() }),
-            PageRoute("/failures", menu: "Failures", page: { try await self.pages($0).failuresPage() }),
-            PageRoute("/failure", page: { try await self.pages($0).failurePage() }),
-            PageRoute("/messages", page: { try await self.pages($0).messagesPage() }),
-            PageRoute("/workers", menu: "Workers", page: { await self.pages($0).workersPage() }),
-            PageRoute("/types", menu: "Types", page: { try await self.pages($0).typesPage() }),
-            PageRoute("/enqueue", page: { try await self.pages($0).enqueuePage() }),
-            PageRoute("/schedules", menu: "Schedules", page: { try await self.pages($0).schedulesPage() }),
-            PageRoute("/limits", menu: "Limits", page: { try await self.pages($0).limitsPage() }),
-            PageRoute("/locks", menu: "Locks", page: { try await self.pages($0).locksPage() }),
-            PageRoute("/activity", menu: "Activity", page: { try await self.pages($0).activityPage() }),
-            PageRoute("/job.json", get: { try await self.pages($0).jobDocument() }),
-            PageRoute("/live-token", get: { try self.pages($0).liveToken() }),
+            PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
+            PageRoute("/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
+            PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
+            PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
+            PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
+            PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
+            PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),
+            PageRoute("/schedules", menu: "Schedules", needs: .grant(.view), page: { try await self.pages($0).schedulesPage() }),
+            PageRoute("/limits", menu: "Limits", needs: .grant(.view), page: { try await self.pages($0).limitsPage() }),
+            PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
+            PageRoute("/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
+            PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
         ]
     }
 

@@ -1,12 +1,15 @@
 import FleetConfiguration
 import FleetHost
 import FleetPages
+import FleetWeb
 
 /// Pages for the people who run the fleet.
 package struct DashboardFeature: Feature {
     package let name = "dashboard"
 
     package init() {}
+
+    package func topics(of caller: Caller) -> [String] { caller.has(.view) ? ["job.#"] : [] }
 
     package func pages(_ setup: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         Dashboard(setup).part

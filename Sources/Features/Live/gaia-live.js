@@ -23,7 +23,8 @@ const failure = (message) => Object.assign(new Error(message.message), {status: 
 /**
  * Opens a connection.
  *
- * @param {string | (() => string | Promise<string>)} token A JWT, or a function that is asked for one before each connect.
+ * @param {string | (() => string | Promise<string>)} [token] A JWT, or a function that is asked for one before each connect.
+ *   The fleet's own pages need none.
  * @param {string | URL} [url] The address of /ws. By default it is beside this module.
  * @param {(state: "connecting" | "live" | "reconnecting" | "closed", reason?: string) => void} [onState]
  */
@@ -52,7 +53,7 @@ export function connect({token, url = new URL("ws", import.meta.url), onState = 
     try {
       const address = new URL(url, location.href);
       address.protocol = address.protocol.replace("http", "ws");
-      address.searchParams.set("access_token", typeof token === "function" ? await token() : token);
+      if (token !== undefined) address.searchParams.set("access_token", typeof token === "function" ? await token() : token);
       if (state === "closed") return;
       socket = new WebSocket(address);
     } catch (error) {

@@ -42,7 +42,9 @@ struct PullPages: PageBuilder {
         let input: HTML = "<input name='text' aria-label='Your answer' placeholder='Your answer' required>"
         let hash = Digest.sha256(session.question ?? "")
         let answer = button("Answer", "answer", ["session": session.name, "question": hash], inputs: input)
-        let question = isBrief || session.answer != nil ? nil : session.question
+        let isHidden =
+            !isOperator && session.jobs.compactMap { JobIdentity($0.id) }.contains { settings.hides($0.subsystem) }
+        let question = isBrief || isHidden || session.answer != nil ? nil : session.question
         return
             "\(if: jobs.isEmpty, "idle")\(for: jobs, { $0 })\(with: question, { "<blockquote>\($0, max: 2_000)\(answer)</blockquote>" })"
     }

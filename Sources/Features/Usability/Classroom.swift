@@ -13,7 +13,8 @@ package struct Classroom: Sendable {
     }
 
     package struct Learner: Sendable {
-        package let id, name: String
+        package let id: String
+        package fileprivate(set) var name: String
         package let item: String?
         package let state: LearnerState
         package let since: PostgresTimestamp
@@ -47,7 +48,8 @@ package struct Classroom: Sendable {
     /// A row of `usability.alert`.
     package struct Alert: Sendable {
         package let id: Int64
-        package let learner, name, state: String
+        package let learner, state: String
+        package fileprivate(set) var name: String
         package let item, teacher, intervention, outcome: String?
         package let score: Double
         package let createdAt: PostgresTimestamp
@@ -99,6 +101,18 @@ package struct Classroom: Sendable {
         (learnerCount, presentCount, delayedCount) = try (row.get(3), row.get(4), row.get(5))
         (activeCount, queuedCount, at) = try (row.get(6), row.get(7), row.get(8))
     }
+
+    /// Adds the id to a name that two learners have. A learner can choose her name, and must not pass for another.
+    fileprivate mutating func tellNamesakesApart() {
+        let all = learners.map { ($0.name, Set([$0.id])) } + alerts.map { ($0.name, Set([$0.learner])) }
+        let shared = Dictionary(all) { $0.union($1) }.filter { $0.value.count > 1 }
+        for (index, learner) in learners.enumerated() where shared[learner.name] != nil {
+            learners[index].name += " (\(learner.id))"
+        }
+        for (index, alert) in alerts.enumerated() where shared[alert.name] != nil {
+            alerts[index].name += " (\(alert.learner))"
+        }
+    }
 }
 
 /// The classes that one person can see. Other classes and their alerts look as if they did not exist.
@@ -106,35 +120,33 @@ package struct Classrooms: Sendable {
     package struct Entry: Sendable {
         package let id, title: String
         package let teacher: String?
-        /// Whether the teacher can sign in and answer.
-        package let hasToken: Bool
         package let waiting, escalated, present, struggling: Int
     }
 
     private let pool: PostgresPool
-    private let teacher: PostgresValue
+    private let classes: PostgresValue
 
-    /// - Parameter teacher: nil for all classes.
-    package init(pool: PostgresPool, teacher: String?) {
+    /// - Parameter classes: nil for all.
+    package init(pool: PostgresPool, classes: [String]?) {
         self.pool = pool
-        self.teacher = teacher.map { .text($0) } ?? .null
+        self.classes = classes.map { .textArray($0) } ?? .null
     }
 
     package func list(matching text: String, atMost limit: Int) async throws -> (entries: [Entry], total: Int) {
-        let rows = try await pool.execute(SQL.pageClasses, [teacher, .text(text), .int32(Int32(limit))])
+        let rows = try await pool.execute(SQL.pageClasses, [classes, .text(text), .int32(Int32(limit))])
         let entries = try rows.map {
             try Entry(
-                id: $0.get(0), title: $0.get(1), teacher: $0.get(2), hasToken: $0.get(3), waiting: $0.get(4),
-                escalated: $0.get(5), present: $0.get(6), struggling: $0.get(7))
+                id: $0.get(0), title: $0.get(1), teacher: $0.get(2), waiting: $0.get(3), escalated: $0.get(4),
+                present: $0.get(5), struggling: $0.get(6))
         }
-        return (entries, try rows.first?.get(8, as: Int.self) ?? 0)
+        return (entries, try rows.first?.get(7, as: Int.self) ?? 0)
     }
 
     /// It takes one round trip, and a second one for a snapshot.
     package func read(_ id: String, _ view: Classroom.View) async throws -> Classroom? {
         let key = PostgresValue.text(id)
         let all = try await pool.pipeline(
-            [(SQL.pageBegin, []), (SQL.pageClass, [key, teacher])] + statements(key, view))
+            [(SQL.pageBegin, []), (SQL.pageClass, [key, classes])] + statements(key, view))
         guard let row = all[1].first else { return nil }
         var room = try Classroom(id, row)
         let rows = Array(all.dropFirst(2))
@@ -162,6 +174,7 @@ package struct Classrooms: Sendable {
             room.learners = try parts[0].map(Classroom.Learner.init)
             room.heat = try parts[1].map(Classroom.Heat.init)
         }
+        room.tellNamesakesApart()
         return room
     }
 
@@ -171,7 +184,7 @@ package struct Classrooms: Sendable {
         case .now:
             [
                 (SQL.pageFeed, [key]), (SQL.pageLearners, [key, .null]), (SQL.pageHeat, [key]),
-                (SQL.pageElsewhere, [key]),
+                (SQL.pageElsewhere, [key, classes]),
             ]
         case .history(let before, let limit):
             [(SQL.pageHistory, [key, .int64(before), .int32(Int32(limit))]), (SQL.pageRatings, [key])]
@@ -185,7 +198,7 @@ package struct Classrooms: Sendable {
     package func answer(_ alert: Int64, _ answer: String, by actor: String, note: String) async throws
         -> (classID: String, isChanged: Bool)?
     {
-        try await pool.execute(SQL.pageAnswer, [.int64(alert), teacher, .text(answer), .text(actor), .text(note)]).first
+        try await pool.execute(SQL.pageAnswer, [.int64(alert), classes, .text(answer), .text(actor), .text(note)]).first
             .map { try (classID: $0.get(0), isChanged: $0.get(1)) }
     }
 }

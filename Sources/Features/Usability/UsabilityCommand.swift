@@ -8,18 +8,28 @@ import FleetStore
 struct UsabilityCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "usability", abstract: "Manage classes and the data of learners, and evaluate struggle detection.",
-        subcommands: [SetClass.self, Classes.self, Consent.self, Evaluate.self, Simulate.self])
+        subcommands: [Class.self, Consent.self, Evaluate.self, Simulate.self])
+
+    struct Class: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Set and list classes.", subcommands: [SetClass.self, ListClasses.self])
+    }
+
+    struct Consent: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Record the consent of learners.", subcommands: [AddConsent.self])
+    }
 
     struct SetClass: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "class", abstract: "Create or change a class.",
+            commandName: "set", abstract: "Create or change a class.",
             discussion: "The first event of a class also creates it, without a teacher.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The class, as events name it.", transform: checked(Field.check(classID:)))
         var id: String
         @Option(
-            help: ArgumentHelp("The name of the teacher's token; empty for none.", valueName: "name"),
+            help: ArgumentHelp("The teacher's name; empty for none. Only the grant class:ID gives access.", valueName: "name"),
             transform: nameOrNothing)
         var teacher: String?
         @Option(help: "What pages call the class.", transform: nameOrNothing)
@@ -29,44 +39,46 @@ struct UsabilityCommand: AsyncParsableCommand {
         var threshold: Double?
         @Option(help: ArgumentHelp("The most alerts that the teacher sees at once; at first 5.", valueName: "count"))
         var alerts: Int32?
-        @Option(help: ArgumentHelp("When an unacknowledged alert escalates; at first 180.", valueName: "seconds"))
-        var escalateAfter: Int32?
+        @Option(duration: "When an unacknowledged alert escalates; at first 3m.", in: .seconds(1) ... .seconds(86_400))
+        var escalateAfter: Duration?
 
         func validate() throws {
             guard (0.5...Detector.thresholdMax).contains(threshold ?? 0.5) else {
                 throw ValidationError("--threshold must be from 0.5 to \(Detector.thresholdMax)")
             }
             guard (1...1_000).contains(alerts ?? 1) else { throw ValidationError("--alerts must be from 1 to 1000") }
-            guard escalateAfter ?? 1 > 0 else { throw ValidationError("--escalate-after must be at least 1") }
         }
 
         func run() async throws {
             try await settings.withUsability { store in
                 try await store.setClass(
                     id, title: title, teacher: teacher, threshold: threshold, alertsMax: alerts,
-                    escalateAfterSeconds: escalateAfter)
-                let table = try await store.classTable(id)
-                Terminal.print(Terminal.table(table.headings, table.rows))
+                    escalateAfterSeconds: escalateAfter.map { Int32($0.components.seconds) })
+                Terminal.print(table(try await store.classes(id)))
             }
         }
     }
 
-    struct Classes: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the classes, and how many learners struggle.")
+    struct ListClasses: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the classes, and how many learners struggle.")
 
         @OptionGroup var settings: SettingsOptions
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
 
         func run() async throws {
             try await settings.withUsability { store in
-                let table = try await store.classTable()
-                Terminal.print(table.rows.isEmpty ? "there are no classes" : Terminal.table(table.headings, table.rows))
+                let classes = try await store.classes()
+                if json { return Terminal.print(try Terminal.json(classes)) }
+                Terminal.print(classes.isEmpty ? "there are no classes" : table(classes))
             }
         }
     }
 
-    struct Consent: AsyncParsableCommand {
+    struct AddConsent: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Record that data about these learners can be stored.",
+            commandName: "add", abstract: "Record that data about these learners can be stored.",
             discussion: "You need this with usability.require_consent, and after 'gaia forget'.")
 
         @OptionGroup var settings: SettingsOptions
@@ -82,6 +94,17 @@ struct UsabilityCommand: AsyncParsableCommand {
             }
         }
     }
+}
+
+private func table(_ classes: [UsabilityStore.ClassRecord]) -> PrintableText {
+    Terminal.table(
+        ["class", "title", "teacher", "present", "struggling", "threshold", "most alerts", "escalate after"],
+        classes.map { one -> [String] in
+            [
+                one.id, one.title ?? "", one.teacher ?? "(none)", String(one.present), String(one.struggling),
+                String(one.threshold), String(one.alertsMax), Backoff.text(.milliseconds(one.escalateAfterMs)),
+            ]
+        })
 }
 
 private func checked(_ check: @escaping @Sendable (String) throws -> Void) -> @Sendable (String) throws -> String {

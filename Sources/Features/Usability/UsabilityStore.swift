@@ -33,11 +33,28 @@ package struct UsabilityStore: Sendable {
         try await pool.pipeline([(SQL.classesAdd, [.textArray([id])]), (SQL.classSet, values.map { $0 ?? .null })])
     }
 
-    /// One class or all, as a table for people.
-    package func classTable(_ id: String? = nil) async throws -> (headings: [String], rows: [[String]]) {
-        let rows = try await pool.execute(SQL.classList, [id.map { .text($0) } ?? .null])
-        let headings = rows.columnNames
-        return (headings, try rows.map { row in try headings.indices.map { try row.get($0) } })
+    /// A class with its settings.
+    struct ClassRecord: Encodable, Sendable {
+        let id: String
+        let title, teacher: String?
+        let present, struggling: Int
+        let threshold: Double
+        let alertsMax, escalateAfterMs: Int
+
+        enum CodingKeys: String, CodingKey {
+            case id, title, teacher, present, struggling, threshold
+            case alertsMax = "alerts_max"
+            case escalateAfterMs = "escalate_after_ms"
+        }
+    }
+
+    /// One class or all.
+    func classes(_ id: String? = nil) async throws -> [ClassRecord] {
+        try await pool.execute(SQL.classList, [id.map { .text($0) } ?? .null]).map {
+            try ClassRecord(
+                id: $0.get(0), title: $0.get(1), teacher: $0.get(2), present: $0.get(3), struggling: $0.get(4),
+                threshold: $0.get(5), alertsMax: $0.get(6), escalateAfterMs: $0.get(7))
+        }
     }
 
     package func grantConsent(_ learner: String) async throws {

@@ -92,7 +92,7 @@ package struct UsabilitySettings: SettingGroup {
     package static let settings: [Setting<UsabilitySettings>] = [
         .flag(
             "usability.require_consent", \.requiresConsent,
-            "Store nothing about a learner before 'gaia usability consent'."),
+            "Store nothing about a learner before 'gaia usability consent add'."),
         .number(
             "usability.retention_days", \.retentionDays, 7...3_650, "How long events, alerts and ratings are kept."),
         .number("usability.snapshot_days", \.snapshotDays, 1...3_650, "How long snapshots of classes are kept."),

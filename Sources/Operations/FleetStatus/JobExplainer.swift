@@ -36,7 +36,7 @@ package struct JobExplainer: Sendable {
     private let queueStatus: @Sendable (String) async throws -> BrokerSnapshot.Queue?
 
     /// - Parameters:
-    ///   - hidesMessages: leaves out error messages and progress notes, which can quote the payload.
+    ///   - hidesMessages: leaves out all texts that come from the job or its producer, such as error messages and progress notes.
     ///   - queueStatus: returns nil if the broker does not answer.
     package init(
         store: FleetStore, parts: StatusParts, hidesMessages: Bool = false,
@@ -95,6 +95,8 @@ package struct JobExplainer: Sendable {
         }
     }
 
+    private func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
+
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
     private func running(_ identity: JobIdentity, _ job: JobDiagnostics, on owner: JobDiagnostics.Owner) async throws
@@ -102,7 +104,7 @@ package struct JobExplainer: Sendable {
     {
         if let request = job.cancelRequest {
             return (
-                "cancelling", "It is running on \(owner.name) and was cancelled at \(request.at): \(request.reason)."
+                "cancelling", "It is running on \(owner.name) and was cancelled at \(request.at): \(shown(request.reason))."
             )
         }
         if !owner.isConnected {
@@ -116,7 +118,7 @@ package struct JobExplainer: Sendable {
         if let lock = job.awaitedLock {
             let holder = lock.holder.map { "held by \($0)\(lock.worker.map { " on \($0)" } ?? "")" } ?? "just released"
             return (
-                "waiting-for-lock", "It is running on \(owner.name) and waits for the lock '\(lock.name)', \(holder)."
+                "waiting-for-lock", "It is running on \(owner.name) and waits for the lock '\(shown(lock.name))', \(holder)."
             )
         }
         var sentence = "It is running on \(owner.name), attempt \(job.attempt) of \(job.attemptsMax)"
@@ -124,7 +126,7 @@ package struct JobExplainer: Sendable {
             sentence +=
                 ", \(Format.percent(Double(fraction) ?? 0)) done\(note.map { hidesMessages ? "" : " (\($0))" } ?? "")"
         }
-        if let locks = job.heldLocks { sentence += ", holding \(locks)" }
+        if let locks = job.heldLocks { sentence += ", holding \(shown(locks))" }
         if job.waiters > 0 { sentence += "; \(job.waiters) duplicates wait for its result" }
         return ("running", sentence + ".")
     }
@@ -226,7 +228,7 @@ package struct JobExplainer: Sendable {
     }
 
     private func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
-        for part in parts.all {
+        for part in parts.all where !hidesMessages {
             if let verdict = try await part.explain(identity, job, store) { return verdict }
         }
         return nil
@@ -255,7 +257,7 @@ package struct JobExplainer: Sendable {
     private func timeline(_ record: JobRecord, _ job: JobDiagnostics) -> [JobExplanation.Event] {
         var events = [
             JobExplanation.Event(
-                at: record.createdAt, what: "created\(record.producer.map { " by \($0)" } ?? "")")
+                at: record.createdAt, what: "created\(record.producer.map { " by \(shown($0))" } ?? "")")
         ]
         for error in errors(record) {
             let kind = error["kind"] ?? ""
@@ -271,7 +273,7 @@ package struct JobExplainer: Sendable {
         }
         if let at = job.claimedAt { events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))")) }
         if let (reason, at) = job.cancelRequest, !job.state.isFinal {
-            events.append(JobExplanation.Event(at: at, what: "cancelled: \(reason)"))
+            events.append(JobExplanation.Event(at: at, what: "cancelled: \(shown(reason))"))
         }
         if let at = job.finishedAt {
             events.append(JobExplanation.Event(at: at, what: job.state.rawValue))

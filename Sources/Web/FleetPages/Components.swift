@@ -98,5 +98,5 @@ extension HTML {
     }
 
     package static let concealed: HTML =
-        "<span class='hint'>Hidden for your role, or by <code>pages.hidden_types</code></span>"
+        "<span class='hint'>Hidden: it needs a <code>read</code> grant, or is in <code>pages.hidden_types</code></span>"
 }

@@ -95,13 +95,14 @@ extension DashboardPages {
         func search(_ name: String, _ value: String?) -> HTML? {
             value.map { "<a href='\(address("/jobs", [name: $0]))'>\($0, max: 400)</a>" }
         }
+        func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
         let facts: [(name: String, value: HTML?)] = [
-            ("Type", search("type", record.type)), ("Subject", search("subject", record.subject)),
+            ("Type", search("type", record.type)), ("Subject", personal(search("subject", record.subject))),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)), ("Priority", text(record.isUrgent ? "urgent" : nil)),
             ("Backoff", text(record.backoff)),
-            ("Producer", text(record.producer)), ("Reply to", text(record.replyTo)),
-            ("Correlation id", text(record.correlationID)),
+            ("Producer", personal(text(record.producer))), ("Reply to", personal(text(record.replyTo))),
+            ("Correlation id", personal(text(record.correlationID))),
             ("Fencing token", text(String(record.token))), ("Trace", trace(record)),
         ]
         return

@@ -19,13 +19,15 @@ extension DashboardPages {
         let answer = try await store.search(search, after: fields["after"], within: Self.searchTime)
         let known = try await store.knownTypes()
         let names = Array((known.subsystems.sorted() + known.types.sorted()).prefix(Self.rowsMax))
+        // A match would tell the subject of a hidden job.
+        let jobs = answer.jobs.filter { search.subject.isEmpty || !settings.hides($0.type) }
         let table = HTML.table(
-            ["Key", "State", "Type", "Subject", "#Attempt", "#Created"], answer.jobs,
+            ["Key", "State", "Type", "Subject", "#Attempt", "#Created"], jobs,
             empty: answer.next == nil ? "No jobs found." : "No jobs found so far.", bytesMax: 75_000
         ) { job in
             [
                 .link(to: job.identity), .state(job.state), "\(job.type, max: 120)",
-                "\(with: job.subject, { "\($0, max: 80)" })", "\(job.attempt)", .time(job.createdAt),
+                "\(with: job.subject, { content($0, of: job.type, max: 80) })", "\(job.attempt)", .time(job.createdAt),
             ]
         }
         let next = answer.next.map { address("/jobs", fields.merging(["after": $0]) { $1 }) }

@@ -118,22 +118,12 @@ extension DashboardPages {
 
     // MARK: Events
 
-    /// Events contain error messages, and a token cannot be limited to some types.
-    private var showsEvents: Bool { site.settings.hiddenTypes.isEmpty }
-
     private var events: HTML {
-        guard showsEvents, site.events != nil else { return "" }
+        guard site.eventModule != nil else { return "" }
         return .section(
             "Job events", aside: "<span id='events-state' data-keep></span>",
-            "<ol id='events' data-token='/live-token' data-script='/events.js?v=\(site.version)' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
+            "<ol id='events' data-script='/events.js?v=\(site.version)' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
         )
-    }
-
-    func liveToken() throws -> PageResponse {
-        guard showsEvents else {
-            throw PageError("Events are off, because pages.hidden_types is set.", status: 403)
-        }
-        return try eventToken(for: "job.#")
     }
 
     // MARK: The findings of gaia doctor

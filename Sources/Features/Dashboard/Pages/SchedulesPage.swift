@@ -48,8 +48,10 @@ extension DashboardPages {
         // The id changes with each job, so a form that is sent twice creates one job.
         let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
         let run = button("Run now", "run schedule", ["schedule": name, "run": id], isPrimary: true)
+        let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
+        let shown = schedule.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
-            <dl class='facts'>\(for: schedule.facts, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
+            <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
             <dt>payload</dt><dd>\(content(schedule.payload, of: schedule.type, max: 2_000))</dd>\
             <dt>next</dt><dd>\(Self.next(of: schedule))</dd><dt>last</dt><dd>\(HTML.time(schedule.lastAt))</dd></dl>
             """

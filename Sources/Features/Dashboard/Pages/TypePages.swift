@@ -91,7 +91,6 @@ extension DashboardPages {
     }
 
     func enqueuePage() async throws -> WebPage {
-        guard isOperator else { throw PageError("Viewers cannot enqueue jobs. Sign in as an operator.", status: 403) }
         let (type, summary, form) = try await chosenType()
         // The key is chosen now, so sending the form twice creates one job.
         let job: HTML = """

@@ -3,12 +3,7 @@ import FleetStore
 import FleetWeb
 import PostgresClient
 
-extension PageUser.Role {
-    /// Sees only their own classes, and answers their alerts.
-    package static let teacher = Self(rawValue: "teacher")
-}
-
-/// The pages for teachers. All their data comes through ``classrooms``, which knows whose classes they are.
+/// The pages for teachers. All their data comes through ``classrooms``, which knows the user's `class:` grants.
 struct ClassPages: PageBuilder {
     private static let classesMax = 100
     /// What a page says after an answer. The address has only the key.
@@ -18,14 +13,12 @@ struct ClassPages: PageBuilder {
         "stale": "Nothing was saved, because this alert was already answered or has ended.",
     ]
 
-    static let role = PageRole(.teacher) { try await Self(context: $0).startPage() }
-
     static var part: PagePart {
-        let roles: Set<PageUser.Role> = [.teacher, .operator]
+        let needs = Route.Needs.scoped("class")
         func route(
             _ path: String, menu: String? = nil, _ build: @escaping @Sendable (ClassPages) async throws -> WebPage
         ) -> PageRoute {
-            PageRoute(path, menu: menu, roles: roles) { context in
+            PageRoute(path, menu: menu, needs: needs) { context in
                 var page = try await build(Self(context: context))
                 let answer = context["answered"]
                 page.outcome = answerOutcomes[answer].map { ($0, answer == "stale" ? .warning : .good) }
@@ -37,9 +30,9 @@ struct ClassPages: PageBuilder {
             route("/classes", menu: "Classes") { try await $0.classesPage() },
             route("/class") { try await $0.classPage() },
             route("/learner") { try await $0.learnerPage() },
-            PageRoute("/class-token", roles: roles, get: { try await Self(context: $0).classToken() }),
-            PageRoute("/answer", roles: roles, post: { try await Self(context: $0).answerAlert() }),
+            PageRoute("/answer", needs: needs, post: { try await Self(context: $0).answerAlert() }),
         ])
+        part.startPage = { try await Self(context: $0).startPage() }
         part.assets = [
             "/classroom.css": Asset(EmbeddedText.classroom_css, type: "text/css"),
             "/classroom.js": Asset(EmbeddedText.classroom_js, type: "text/javascript"),
@@ -49,11 +42,15 @@ struct ClassPages: PageBuilder {
 
     let context: PageContext
 
-    private var classrooms: Classrooms { Classrooms(pool: site.pool.use(), teacher: isOperator ? nil : user.name) }
+    private var seesAll: Bool { user.has(Grant("class", "*")) }
+    private var classrooms: Classrooms {
+        Classrooms(pool: site.pool.use(), classes: seesAll ? nil : user.scopes(of: "class"))
+    }
 
     private func classroom(_ id: String, _ view: Classroom.View) async throws -> Classroom {
+        try require(Grant("class", id))
         guard let room = try await classrooms.read(id, view) else {
-            throw PageError("You have no such class. Choose one under Classes.", status: 404)
+            throw PageError("There is no such class. Choose one under Classes.", status: 404)
         }
         return room
     }
@@ -63,22 +60,16 @@ struct ClassPages: PageBuilder {
         return total == 1 ? address("/class", ["id": entries[0].id]) : "/classes"
     }
 
-    func classToken() async throws -> PageResponse {
-        try await eventToken(for: "class.\(classroom(self["class"], .summary).id).#")
-    }
-
     func classesPage() async throws -> WebPage {
         let (entries, total) = try await classrooms.list(matching: self["name"], atMost: Self.classesMax)
-        let advice: HTML =
-            isOperator ? "The first event of a class creates it." : "An operator can assign classes to you."
+        let advice: HTML = "The first event of a class creates it."
         let table = HTML.table(
             ["Class", "Teacher", "#Here", "#Struggling", "Alerts"], entries, empty: "No classes found. \(advice)"
         ) { entry in
-            let problem = HTML.badge(entry.teacher == nil ? "no teacher" : "no teacher's token", .warning)
             let waiting = entry.waiting - entry.escalated
             return [
                 "<a href='\(address("/class", ["id": entry.id]))'>\(entry.title, max: 100)</a>",
-                "\(entry.teacher ?? "", max: 100) \(if: !entry.hasToken, problem)", "\(entry.present)",
+                "\(entry.teacher ?? "", max: 100) \(if: entry.teacher == nil, .badge("no teacher", .warning))", "\(entry.present)",
                 "\(entry.struggling)",
                 """
                 \(if: entry.escalated > 0, .badge("\(entry.escalated) escalated", .bad)) \

@@ -2,11 +2,10 @@
 
 -- name: pageAnswer
 -- Returns the class, and whether the alert has changed. No row if the alert belongs to somebody else.
--- $1 alert, $2 teacher, or null for any, $3 answer, $4 who answers, $5 note
+-- $1 alert, $2 the caller's classes, or null for all, $3 answer, $4 who answers, $5 note
 select a.class, usability.answer_alert(a.id, $3, $4, $5)
 from usability.alert a
-join usability.class c on c.id = a.class
-where a.id = $1 and ($2::text is null or c.teacher = $2);
+where a.id = $1 and ($2::text[] is null or a.class = any ($2));
 
 -- name: pageBegin
 -- The first statement for a page of a class. Planning the others each time would cost more than running them. Times in JSON are in UTC.
@@ -14,7 +13,7 @@ select set_config('plan_cache_mode', 'force_generic_plan', true), set_config('ti
 
 -- name: pageClass
 -- No row if the class belongs to somebody else.
--- $1 class, $2 teacher, or null for any
+-- $1 class, $2 the caller's classes, or null for all
 select coalesce(c.title, c.id), c.teacher, usability.is_fleet_slow(), m.learners, m.present, m.delayed, a.active, a.queued, now()
 from usability.class c
 cross join lateral (
@@ -24,36 +23,36 @@ cross join lateral (
 cross join lateral (
     select count(*) filter (where state <> 'queued') as active, count(*) filter (where state = 'queued') as queued
     from usability.alert where class = c.id and closed_at is null) a
-where c.id = $1 and ($2::text is null or c.teacher = $2);
+where c.id = $1 and ($2::text[] is null or c.id = any ($2));
 
 -- name: pageClasses
 -- The classes that need attention come first. Learners are counted only for those that are listed.
--- $1 teacher, or null for all, $2 a part of the id, title or teacher, $3 the most rows
-select c.id, c.title, c.teacher, c.has_token, c.waiting, c.escalated, m.present, m.struggling, c.total
+-- $1 the caller's classes, or null for all, $2 a part of the id, title or teacher, $3 the most rows
+select c.id, c.title, c.teacher, c.waiting, c.escalated, m.present, m.struggling, c.total
 from (
-    select c.id, coalesce(c.title, c.id) as title, c.teacher, a.waiting, a.escalated, count(*) over () as total,
-        exists (select from gaia.access_token where name = c.teacher and role in ('teacher', 'operator')) as has_token
+    select c.id, coalesce(c.title, c.id) as title, c.teacher, a.waiting, a.escalated, count(*) over () as total
     from usability.class c
     cross join lateral (
         select count(*) as waiting, count(*) filter (where state = 'escalated') as escalated
         from usability.alert where class = c.id and closed_at is null and state <> 'acknowledged') a
-    where ($1::text is null or c.teacher = $1)
+    where ($1::text[] is null or c.id = any ($1))
       and strpos(lower(concat_ws(' ', c.id, c.title, c.teacher) collate "default"), lower($2::text)) > 0
-    order by escalated desc, has_token, waiting desc, c.id
+    order by escalated desc, c.teacher is not null, waiting desc, c.id
     limit $3::int4) c
 cross join lateral (
     select count(*) as present, count(*) filter (where state = 'struggling') as struggling
     from usability.member where class = c.id and state <> 'away') m
-order by c.escalated desc, c.has_token, c.waiting desc, c.id;
+order by c.escalated desc, c.teacher is not null, c.waiting desc, c.id;
 
 -- name: pageElsewhere
 -- The same teacher's other classes that have waiting alerts.
--- $1 class
+-- $1 class, $2 the caller's classes, or null for all
 select c.id, coalesce(c.title, c.id), a.waiting
 from usability.class c
 cross join lateral (
     select count(*) as waiting from usability.alert where class = c.id and closed_at is null and state in ('open', 'escalated')) a
 where c.teacher = (select teacher from usability.class where id = $1) and c.id <> $1 and a.waiting > 0
+  and ($2::text[] is null or c.id = any ($2))
 order by a.waiting desc, c.id
 limit 10;
 

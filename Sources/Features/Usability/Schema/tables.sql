@@ -7,7 +7,7 @@ create table usability.class (
     -- A word of event topics, so it has no dots.
     id text collate "C" primary key check (id ~ '^[A-Za-z0-9_@:|-]{1,100}$'),
     title text,
-    -- The name of an access token. Without a teacher, alerts escalate at once.
+    -- A name for people, which gives no access. Without a teacher, alerts escalate at once.
     teacher text,
     -- The score from which a learner is struggling.
     threshold double precision not null default 0.7 check (threshold between 0.5 and 0.95),

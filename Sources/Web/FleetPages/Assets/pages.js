@@ -180,17 +180,8 @@ function press(event) {
 
 // Events
 
-async function connectEvents(tokenAddress, onState) {
-  const {connect} = await import(eventModule);
-  return connect({
-    async token() {
-      const response = await fetch(tokenAddress, {redirect: "error", signal: AbortSignal.timeout(TIMEOUT_MS)});
-      if (!response.ok) throw new Error(`the request for a token got ${response.status}`);
-      return response.text();
-    },
-    onState,
-  });
-}
+// The browser sends the cookie with it.
+const connectEvents = async (onState) => (await import(eventModule)).connect({onState});
 
 // Start
 

@@ -13,7 +13,7 @@ export async function start(list, {$, element, connectEvents, isSelecting, showA
     return item;
   }
 
-  const live = await connectEvents(list.dataset.token, (state) => $("#events-state").textContent = state);
+  const live = await connectEvents((state) => $("#events-state").textContent = state);
   // Thousands can arrive each second. Only the last ones are drawn, and not while somebody is about to click.
   let pending = [];
   const tones = {retrying: "warning", indeterminate: "warning", discarded: "bad", rejected: "bad", cancelled: "note"};

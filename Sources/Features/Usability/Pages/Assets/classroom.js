@@ -94,8 +94,7 @@ export function start({$, element, refresh, connectEvents, onState}) {
       event.preventDefault();
       showOutcome(element("div", {className: "notice warning", textContent: "The list has just changed. Check the name and tap again."}));
     });
-    connectEvents?.(`/class-token?${new URLSearchParams({class: feed.dataset.class})}`, onState)
-      .then((live) => live.subscribe(`class.${feed.dataset.class}.#`, onEvent, {onGap: refresh}));
+    connectEvents?.(onState).then((live) => live.subscribe(`class.${feed.dataset.class}.#`, onEvent, {onGap: refresh}));
   }
   return {prepare, answered};
 }
