@@ -124,7 +124,7 @@ http:
 
 # The pages that gaia web serves.
 pages:
-  # Types and subsystems whose payloads, results and error messages no page shows; all for every type.
+  # Types and subsystems whose payloads, results, errors and subjects no page shows; all for every type.
   # hidden_types: [api.request.v1, mail]
   # The address of a trace in your tracing tool. TRACE stands for its id.
   # trace_url: http://localhost:16686/trace/TRACE

@@ -54,8 +54,7 @@ final class Dashboard: Sendable {
     }
 
     private var routes: [PageRoute] {
-        var overview = PageRoute("/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
-        overview.isDatabaseAway = { self.watch.current?.isLedgerAway == true }
+        let overview = PageRoute("/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
         var jobs = PageRoute("/jobs", menu: "Jobs", needs: .grant(.view), page: { try await self.pages($0).jobsPage() })
         jobs.header =
             "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"

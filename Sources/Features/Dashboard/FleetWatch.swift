@@ -36,8 +36,6 @@ final class FleetWatch: Sendable {
 
     private var now: Double { (ContinuousClock.now - start) / .seconds(1) }
 
-    var isLedgerAway: Bool { state.withLock { $0.snapshot.ledger.fault != nil } }
-
     func read() async -> State {
         if !wasRead.exchange(true, ordering: .relaxed) { await hasData.wait(atMost: Self.firstWait) }
         var copy = state.withLock { $0 }

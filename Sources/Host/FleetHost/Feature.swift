@@ -52,7 +52,7 @@ package protocol Feature: Sendable {
     var metrics: [String: String] { get }
     /// The problems that `gaia doctor` can find in it. Its ``status(_:)`` reports them as alarms.
     var faults: [Fault] { get }
-    /// Types and subsystems whose payloads, results and error messages only operators can see on pages. This also holds while the
+    /// Types and subsystems whose payloads, results and error messages need the grant `read` on pages. This also holds while the
     /// feature is off, because its jobs stay in the ledger.
     var privateTypes: [String] { get }
 
@@ -60,6 +60,8 @@ package protocol Feature: Sendable {
     func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
     /// Its pages, actions and assets in `gaia web`.
     func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart?
+    /// Patterns of the events that its pages follow for this caller, who needs no other grant for them.
+    func topics(of caller: Caller) -> [String]
     /// Its routes and background work in `gaia web`.
     func web(_ context: WebContext) throws -> (any WebPart)?
     /// Its clients read the URL of `gaia web` from these environment variables. `gaia up` prints them.
@@ -94,6 +96,7 @@ extension Feature {
     package var privateTypes: [String] { [] }
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
+    package func topics(of _: Caller) -> [String] { [] }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
     package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }

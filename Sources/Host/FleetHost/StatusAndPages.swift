@@ -28,6 +28,6 @@ extension FleetConfiguration {
         ) { try await features.definitions() }
         return try Site(
             http, settings(PageSettings.self), parts: features.on.compactMap { try $0.pages(setup, settings: self) },
-            roles: features.on.flatMap(\.roles), privateTypes: features.all.flatMap(\.privateTypes), logger: logger)
+            privateTypes: features.all.flatMap(\.privateTypes), logger: logger)
     }
 }

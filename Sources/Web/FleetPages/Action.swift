@@ -20,11 +20,9 @@ package struct Action {
 }
 
 extension PageContext {
-    /// Checks the role and the form, asks, records the action, and performs it. Every change to the fleet takes this path.
+    /// Checks the grant and the form, asks, records the action, and performs it. Every change to the fleet takes this path.
     func act() async throws -> PageResponse {
-        guard isOperator else {
-            throw PageError("Your role cannot change the fleet. Sign in as an operator.", status: 403)
-        }
+        try user.require(.operate)
         let verb = self["verb"]
         guard path == "/action", let prepare = site.parts.compactMap({ $0.actions[verb] }).first else {
             throw PageError("There is no such action. Reload the page.", status: 404)

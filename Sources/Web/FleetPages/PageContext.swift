@@ -5,7 +5,7 @@ import FleetWeb
 /// One request of a signed-in user.
 package struct PageContext: PageBuilder {
     package let site: Site
-    package let user: PageUser
+    package let user: Caller
     let path: String
     /// The query of a GET request, or the form of a POST request.
     package let fields: [String: String]
@@ -13,10 +13,10 @@ package struct PageContext: PageBuilder {
     package var context: PageContext { self }
 
     /// Puts the page into the frame, with the outcome of the action that led here.
-    func show(_ page: WebPage, showsActions: Bool) async throws -> PageResponse {
+    func show(_ page: WebPage) async throws -> PageResponse {
         var page = page
         // The address has only the id of the action, so a link cannot make the page say something else.
-        if showsActions, let id = Int64(self["done"]) {
+        if user.has(.view), let id = Int64(self["done"]) {
             page.outcome = try await store.actions(through: id, atMost: 1).first?.outcome.map { ($0, .good) }
         }
         return page.response(site, for: user)
@@ -31,19 +31,13 @@ package protocol PageBuilder: Sendable {
 extension PageBuilder {
     /// The most rows of a list that has further pages.
     package static var rowsMax: Int { 50 }
-    /// A removed token keeps getting events for this long.
-    private static var eventTokenSeconds: Double { 300 }
 
     package var site: Site { context.site }
-    package var user: PageUser { context.user }
+    package var user: Caller { context.user }
     package var fields: [String: String] { context.fields }
     package var store: FleetStore { FleetStore(pool: site.pool.use()) }
-    package var settings: PageSettings {
-        var settings = site.settings
-        if !isOperator { settings.hiddenTypes += site.privateTypes }
-        return settings
-    }
-    package var isOperator: Bool { user.role == .operator }
+    package var settings: PageSettings { site.settings.hiding(site.privateTypes, from: user) }
+    package var isOperator: Bool { user.has(.operate) }
 
     /// Empty if the field is missing.
     package subscript(name: String) -> String { fields[name] ?? "" }
@@ -58,15 +52,6 @@ extension PageBuilder {
             throw PageError("'\(name)' must be a number from \(range.lowerBound) to \(range.upperBound).")
         }
         return number
-    }
-
-    /// The response for a script that wants to follow the events of a topic.
-    package func eventToken(for topic: String) throws -> PageResponse {
-        guard let token = site.events?.token else {
-            throw PageError("This fleet has no events for browsers.", status: 404)
-        }
-        let end = Double(WallClock.milliseconds) / 1_000 + Self.eventTokenSeconds
-        return PageResponse(token("page-\(user.id)", topic, end), type: "text/plain")
     }
 
     /// A button for an action; nothing for viewers.

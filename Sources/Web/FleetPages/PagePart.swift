@@ -14,23 +14,12 @@ package struct PagePart: Sendable {
     package var remedyLinks: [(command: String, link: HTML)] = []
     /// Describes the feature's own workers in tables of workers; returns nil for others.
     package var workerCells: (@Sendable (PageContext, WorkerRecord, LedgerSnapshot, _ isBrief: Bool) -> WorkerCells?)?
-    package var events: PageEvents?
+    /// The path of a JavaScript module with which pages follow events. It exports `connect`; see `pages.js`.
+    package var eventModule: String?
     /// Runs as long as the pages are served.
     package var background: (@Sendable () async -> Void)?
 
     package init(routes: [PageRoute] = []) { self.routes = routes }
-}
-
-/// What the script of a page needs to follow events.
-package struct PageEvents: Sendable {
-    /// Creates a token for the events of a topic. It is valid until `end`, in seconds since 1970.
-    package typealias Token = @Sendable (_ user: String, _ topic: String, _ end: Double) -> String
-
-    let module: String
-    let token: Token
-
-    /// - Parameter module: the path of a JavaScript module that exports `connect`; see `pages.js`.
-    package init(module: String, token: @escaping Token) { (self.module, self.token) = (module, token) }
 }
 
 /// A path for signed-in users.
@@ -39,46 +28,35 @@ package struct PageRoute: Sendable {
 
     let path: String
     let menu: String?
-    let roles: Set<PageUser.Role>
+    let needs: Need
     let get: Handler
     /// Nil for most routes: changes to the fleet are an ``Action``.
     let post: Handler?
     /// Is shown beside the menu on all pages, to those who can open this one.
     package var header: HTML = ""
-    /// For a page that works without the database: whether that is away now. Then the last lookup of the user's token counts.
-    package var isDatabaseAway: @Sendable () -> Bool = { false }
+    /// Where `/` leads if this is the first entry of a user's menu. Without it, `/` leads to this page.
+    package var start: (@Sendable (PageContext) async throws -> String)?
 
     /// A page in the common frame.
     ///
     /// - Parameter menu: the title of its entry in the menu, if it has one.
     package init(
-        _ path: String, menu: String? = nil, roles: Set<PageUser.Role> = [.viewer, .operator],
+        _ path: String, menu: String? = nil, needs: Need,
         page: @escaping @Sendable (PageContext) async throws -> WebPage
     ) {
-        (self.path, self.menu, self.roles, post) = (path, menu, roles, nil)
-        // Other roles must not read what operators did, so their pages never show it.
-        let showsActions = roles.isSubset(of: [.viewer, .operator])
-        get = { try await $0.show(page($0), showsActions: showsActions) }
+        (self.path, self.menu, self.needs, post) = (path, menu, needs, nil)
+        get = { try await $0.show(page($0)) }
     }
 
     /// Any other response.
     package init(
-        _ path: String, roles: Set<PageUser.Role> = [.viewer, .operator],
+        _ path: String, needs: Need,
         get: @escaping Handler = { _ in .redirect(to: "/") }, post: Handler? = nil
     ) {
-        (self.path, self.menu, self.roles, self.get, self.post) = (path, nil, roles, get, post)
+        (self.path, self.menu, self.needs, self.get, self.post) = (path, nil, needs, get, post)
     }
-}
 
-/// A role besides viewer and operator. It opens only the routes that name it.
-package struct PageRole: Sendable {
-    package let role: PageUser.Role
-    let startPage: @Sendable (PageContext) async throws -> String
-
-    /// - Parameter startPage: returns the address to which `/` leads.
-    package init(_ role: PageUser.Role, startPage: @escaping @Sendable (PageContext) async throws -> String) {
-        (self.role, self.startPage) = (role, startPage)
-    }
+    func isOpen(to user: Caller) -> Bool { (try? user.require(needs)) != nil }
 }
 
 package struct Asset: Sendable {

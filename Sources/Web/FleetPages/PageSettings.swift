@@ -1,4 +1,5 @@
 import FleetModel
+import FleetWeb
 
 /// The settings `pages.…`.
 package struct PageSettings: SettingGroup {
@@ -14,7 +15,7 @@ package struct PageSettings: SettingGroup {
     package static let settings: [Setting<PageSettings>] = [
         .value(
             "pages.hidden_types", \.hiddenTypes, .list, example: "[api.request.v1, mail]",
-            "Types and subsystems whose payloads, results and error messages no page shows; all for every type."
+            "Types and subsystems whose payloads, results, errors and subjects no page shows; all for every type."
         ) { text in
             let names = SettingDescription.parts(of: text)
             for name in names where !JobType.isSubsystem(name) { _ = try JobType(validating: name) }
@@ -33,6 +34,13 @@ package struct PageSettings: SettingGroup {
         .duration(
             "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]
+
+    /// These settings, which also hide those of these types and subsystems that the caller cannot read.
+    package func hiding(_ names: [String], from caller: Caller) -> PageSettings {
+        var settings = self
+        settings.hiddenTypes += names.filter { !caller.has(Grant("read", $0 == "all" ? "*" : $0)) }
+        return settings
+    }
 
     /// - Parameter name: a type, or a subsystem if the type is not known.
     package func hides(_ name: String) -> Bool {

@@ -1,81 +1,87 @@
-import FleetModel
-import FleetStore
 import FleetWeb
-import PostgresClient
 import Synchronization
 
-/// Exchanges a token for a cookie, and finds the user of a cookie.
+/// The cookie of a browser that has signed in. It has the secret of a session, or a JWT, which the ledger must not store.
+package struct SessionCookie {
+    private let name: String
+    let secret: String?
+
+    /// - Parameters:
+    ///   - headers: the values of the headers `Cookie`.
+    ///   - host: the value of the header `Host`. Cookies ignore the port, so it is in the name: two fleets can share a machine.
+    package init(_ headers: [String], host: String?) {
+        let port = host?.split(separator: ":").last.flatMap { UInt16($0) }
+        name = "gaia-\(port.map { String($0) } ?? "session")="
+        let cookies = headers.flatMap { $0.split { $0 == ";" || $0 == " " } }
+        secret =
+            [Self.secure + name, name].compactMap { name in
+                cookies.first { $0.hasPrefix(name) }.map { String($0.dropFirst(name.count)) }
+            }.first
+    }
+
+    /// With this prefix, no other host of the domain can set the cookie.
+    private static let secure = "__Host-"
+
+    /// - Throws: 401 if there is no valid cookie, and 429 beyond the token's rate.
+    package func caller(_ authenticator: Authenticator) async throws(Problem) -> Caller {
+        guard let secret else { throw .unauthorized("the token is missing; sign in, or add ?access_token=JWT") }
+        let caller =
+            JWT.isOne(secret)
+            ? try await authenticator.caller(of: secret) : try await authenticator.caller(session: secret)
+        try authenticator.charge(caller)
+        return caller
+    }
+
+    /// The value of `Set-Cookie`.
+    func header(_ value: String, for time: Duration, isSecure: Bool) -> String {
+        let cookie = "\(name)\(value); Max-Age=\(time.components.seconds); Path=/; HttpOnly; SameSite=Lax"
+        return isSecure ? "\(Self.secure)\(cookie); Secure" : cookie
+    }
+}
+
+/// Exchanges a token for a cookie.
 ///
-/// The cookie is `ID.END.SIGNATURE`. Its key comes from `http.token`, so every `gaia web` accepts it. Each request looks the token
-/// up again, so removing a token ends its sessions.
+/// A wrong token gets its answer late, and the ``Authenticator`` logs it. Nobody is locked out: many people share one address, and
+/// a stranger could do that to all of them.
 final class SignIn: Sendable {
-    /// The most users to remember for an outage of the database.
-    private static let rememberedMax = 1_000
+    private static let delay: Duration = .seconds(1)
+    /// Further failures get 429 at once, so that they do not hold connections.
+    private static let delayedMax = 4
+    /// Browsers drop larger cookies.
+    private static let cookieBytesMax = 4_000
 
-    /// Whoever has `http.token`. Ids in the ledger start at 1.
-    private let owner: PageUser
-    private let signer: TokenSigner
-    private let seconds: Int64
-    private let roles: [PageUser.Role]
-    private let pool: OnDemand<PostgresPool>
-    private let remembered = Mutex<[Int64: PageUser]>([:])
+    private let lifetime: Duration
+    private let delayed = Atomic(0)
 
-    init(_ token: BearerToken, session: Duration, roles: [PageUser.Role], pool: OnDemand<PostgresPool>) {
-        owner = PageUser(id: 0, name: "http.token", role: .operator, hash: token.hash)
-        signer = TokenSigner(key: Array(owner.hash.utf8))
-        seconds = session.components.seconds
-        (self.roles, self.pool) = (roles, pool)
-    }
+    init(lifetime: Duration) { self.lifetime = lifetime }
 
-    /// Cookies ignore the port, so fleets on the same host need different names.
-    private var prefix: String { "gaia-\(signer.mac("cookie").prefix(2))=" }
-
-    /// The value of `Set-Cookie` for this secret.
-    func cookie(for secret: String, isSecure: Bool) async throws -> String {
-        let hash = AccessSecret.hash(secret.filter { !$0.isWhitespace })
-        let isOwner = signer.isMAC(signer.mac(hash), of: owner.hash)
-        guard let user = try await isOwner ? owner : find(hash: hash) else {
-            throw PageError(
-                "This token is not valid here. Create one with: gaia token add NAME --role viewer", status: 403)
-        }
-        let claim = "\(user.id).\(WallClock.milliseconds / 1_000 + seconds)"
-        return
-            "\(prefix)\(claim).\(signer.mac("\(claim).\(user.hash)")); Max-Age=\(seconds); Path=/; HttpOnly; SameSite=Lax"
-            + (isSecure ? "; Secure" : "")
-    }
-
-    /// The value of `Set-Cookie` that signs out.
-    var removal: String { "\(prefix); Max-Age=0; Path=/" }
-
-    /// Nil unless the request has a valid cookie.
-    ///
-    /// - Parameter fromMemory: trust the last lookup of the token, because the database does not answer.
-    func user(of request: PageRequest, fromMemory: Bool) async throws -> PageUser? {
-        let prefix = prefix
-        let parts = request.cookies.first { $0.hasPrefix(prefix) }?.dropFirst(prefix.count).split(separator: ".") ?? []
-        guard parts.count == 3, let id = Int64(parts[0]), let end = Int64(parts[1]),
-            end > WallClock.milliseconds / 1_000,
-            let user = try await user(id, fromMemory), signer.isMAC(parts[2], of: "\(id).\(end).\(user.hash)")
-        else { return nil }
-        return user
-    }
-
-    /// The role of a newer release, or of a feature that is off, gives no access.
-    private func find(id: Int64? = nil, hash: String? = nil) async throws -> PageUser? {
-        try await FleetStore(pool: pool.use()).pageUser(id: id, hash: hash).flatMap {
-            roles.contains($0.role) ? $0 : nil
+    func caller(of token: String, _ request: PageRequest) async throws -> Caller {
+        do {
+            return try await request.authenticator.caller(of: token, from: "\(request.address), at /sign-in")
+        } catch  where error.status == .unauthorized {
+            defer { delayed.subtract(1, ordering: .relaxed) }
+            guard delayed.add(1, ordering: .relaxed).newValue <= Self.delayedMax else {
+                throw PageError("This token is not valid, and too many sign-ins fail. Check the token.", status: 429)
+            }
+            try await Task.sleep(for: Self.delay)
+            throw PageError("You are not signed in: \(error.detail).", status: 403)
         }
     }
 
-    private func user(_ id: Int64, _ fromMemory: Bool) async throws -> PageUser? {
-        if id == owner.id { return owner }
-        if fromMemory, let user = remembered.withLock({ $0[id] }) { return user }
-        let user = try await find(id: id)
-        remembered.withLock {
-            if $0.count >= Self.rememberedMax { $0.removeAll() }
-            $0[id] = user
+    /// - Returns: the value of `Set-Cookie`, here and below.
+    func begin(_ caller: Caller, token: String, _ request: PageRequest) async throws -> String {
+        try request.authenticator.charge(caller)
+        guard token.utf8.count <= Self.cookieBytesMax else {
+            throw PageError("A JWT for these pages can have \(Self.cookieBytesMax) bytes. Remove some of its claims.")
         }
-        return user
+        let value =
+            caller.user != nil ? token : try await request.authenticator.beginSession(of: caller, lifetime: lifetime)
+        return request.cookie.header(value, for: lifetime, isSecure: request.isSecure)
+    }
+
+    func end(_ request: PageRequest) async throws -> String {
+        if let secret = request.cookie.secret, !JWT.isOne(secret) { try await request.authenticator.endSession(secret) }
+        return request.cookie.header("", for: .zero, isSecure: request.isSecure)
     }
 
     /// - Parameter next: the page to open afterwards.
@@ -87,8 +93,12 @@ final class SignIn: Sendable {
                 <h1 class='brand'><img src='/icon.svg?v=\(version)' alt='' width='28' height='28'>GAIA Fleet</h1>
                 <label>Token<input type='password' name='token' autocomplete='current-password' required autofocus></label>
                 <button class='primary'>Sign in</button>
-                <p class='hint'>Paste the token that you were given. If you run this fleet, use <code>http.token</code> or:<br>
+                <p class='hint'>Paste the token that you were given. If you run this fleet, create one:<br>
                 <code>gaia token add NAME --role operator</code></p></form>
                 """)
     }
+}
+
+extension PageRequest {
+    var cookie: SessionCookie { SessionCookie(cookies, host: host) }
 }

@@ -10,7 +10,7 @@ import ServiceLifecycle
 /// Serves the pages that features add to `gaia web`. It connects to the database only while somebody looks at them.
 ///
 /// ```
-///  request ──▶ Site: SignIn, role ─┬─ GET ──▶ PageRoute ──▶ WebPage (HTML) ──▶ the frame with the menu
+///  request ──▶ Site: cookie, grant ┬─ GET ──▶ PageRoute ──▶ WebPage (HTML) ──▶ the frame with the menu
 ///                                  └─ POST ─▶ Action: ask, record, perform
 /// ```
 ///
@@ -26,31 +26,30 @@ package final class Site: Pages, Service {
     package let pool: OnDemand<PostgresPool>
     package let parts: [PagePart]
     /// Nil if no feature gives events to pages.
-    package var events: PageEvents? { parts.lazy.compactMap(\.events).first }
+    package var eventModule: String? { parts.lazy.compactMap(\.eventModule).first }
     /// Whether `/` leads an operator to a page.
-    package var hasStartPage: Bool { routes.contains { $0.menu != nil && $0.roles.contains(.operator) } }
+    package var hasStartPage: Bool { routes.contains { $0.menu != nil } }
     /// In the order of the menu.
     let routes: [PageRoute]
     /// A hash of all assets. It is part of their addresses, so browsers can keep them.
     package let version: String
-    /// Types and subsystems whose payloads, results and error messages only operators can see.
+    /// Types and subsystems whose payloads, results and error messages need the grant `read`.
     let privateTypes: [String]
     private let assets: [String: Asset]
-    private let roles: [PageRole]
     private let signIn: SignIn
     private let logger: Logger
 
     package init(
-        _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart], roles: [PageRole],
+        _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart],
         privateTypes: [String], logger: Logger
     ) throws {
         self.privateTypes = privateTypes
-        (self.settings, self.parts, self.roles, self.logger) = (settings, parts, roles, logger)
+        (self.settings, self.parts, self.logger) = (settings, parts, logger)
         // The feature that has the start page comes first in the menu.
         func hasStart(_ part: PagePart) -> Bool { part.routes.contains { $0.path == "/" } }
         routes =
             (parts.filter(hasStart) + parts.filter { !hasStart($0) }).flatMap(\.routes) + [
-                PageRoute("/action", post: { try await $0.act() })
+                PageRoute("/action", needs: .grant(.operate), post: { try await $0.act() })
             ]
         let own = [
             "/pages.css": Asset(EmbeddedText.pages_css, type: "text/css"),
@@ -71,8 +70,7 @@ package final class Site: Pages, Service {
         pool = OnDemand(idleTime: Self.idleTime + settings.timeout) { [database] in
             PostgresPool(configuration: database, logger: logger)
         }
-        signIn = SignIn(
-            http.token, session: settings.session, roles: [.viewer, .operator] + roles.map(\.role), pool: pool)
+        signIn = SignIn(lifetime: settings.session)
     }
 
     package func run() async throws {
@@ -102,25 +100,26 @@ package final class Site: Pages, Service {
     package func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
         -> PageResponse
     {
-        var user: PageUser?
+        var user: Caller?
+        // Errors in reading a form are no pages.
+        var isReading = false
+        func form(_ bytesMax: Int) async throws -> [String: String] {
+            isReading = true
+            let fields = request.isPost ? try await readForm(bytesMax) : request.query
+            isReading = false
+            return fields
+        }
         do {
-            guard needsUser(request.path) else { return try await answerAnybody(request, readForm) }
-            let route = routes.first { $0.path == request.path }
-            user = try await signIn.user(of: request, fromMemory: route?.isDatabaseAway() == true)
-            guard let user else {
-                return .redirect(
-                    to: address("/sign-in", ["next": request.isPost ? "" : address(request.path, request.query)]))
-            }
-            let fields = request.isPost ? try await readForm(Self.formBytesMax) : request.query
-            let context = PageContext(site: self, user: user, path: request.path, fields: fields)
-            guard let route, route.roles.contains(user.role) else {
-                if request.path == "/" { return .redirect(to: try await startPage(context)) }
-                throw PageError(
-                    "This page is not for a \(user.role.rawValue). Sign in with another token.", status: 403)
-            }
-            guard request.isPost else { return try await route.get(context) }
-            guard let post = route.post else { return try await context.act() }
-            return try await post(context)
+            guard needsUser(request.path) else { return try await answerAnybody(request, form(Self.signInBytesMax)) }
+            let caller = try await request.cookie.caller(request.authenticator)
+            user = caller
+            return try await answer(
+                request, PageContext(site: self, user: caller, path: request.path, fields: form(Self.formBytesMax)))
+        } catch let problem as Problem where problem.status == .unauthorized {
+            return .redirect(
+                to: address("/sign-in", ["next": request.isPost ? "" : address(request.path, request.query)]))
+        } catch let problem as Problem where !isReading {
+            return PageError(problem).page.response(self, for: user, status: problem.status.code)
         } catch let error as PageError {
             return error.page.response(self, for: user, status: error.status)
         } catch let error as PostgresError where DatabaseFault.isData(error) {
@@ -136,18 +135,27 @@ package final class Site: Pages, Service {
         }
     }
 
-    /// Where `/` leads if the user cannot open it, or no feature has it.
-    private func startPage(_ context: PageContext) async throws -> String {
-        if let role = roles.first(where: { $0.role == context.user.role }) { return try await role.startPage(context) }
-        guard let first = routes.first(where: { $0.menu != nil && $0.roles.contains(context.user.role) }) else {
-            throw PageError("No feature that is on has a page for your role.", status: 404)
+    private func answer(_ request: PageRequest, _ context: PageContext) async throws -> PageResponse {
+        guard let route = routes.first(where: { $0.path == request.path }),
+            request.path != "/" || route.isOpen(to: context.user)
+        else {
+            let first = try firstPage(of: context.user)
+            return .redirect(to: try await first.start?(context) ?? first.path)
         }
-        return first.path
+        try context.user.require(route.needs)
+        guard request.isPost else { return try await route.get(context) }
+        guard let post = route.post else { return try await context.act() }
+        return try await post(context)
     }
 
-    private func answerAnybody(_ request: PageRequest, _ readForm: (Int) async throws -> [String: String]) async throws
-        -> PageResponse
-    {
+    /// The first entry of the user's menu.
+    private func firstPage(of user: Caller) throws -> PageRoute {
+        if let first = routes.first(where: { $0.menu != nil && $0.isOpen(to: user) }) { return first }
+        try user.require(.view)
+        throw PageError("No feature that is on has a page for your token.", status: 404)
+    }
+
+    private func answerAnybody(_ request: PageRequest, _ form: [String: String]) async throws -> PageResponse {
         if let file = assets[request.path] {
             var response = PageResponse(file.text, type: file.type)
             // During an upgrade, the page can come from a process of another release.
@@ -157,9 +165,11 @@ package final class Site: Pages, Service {
         guard request.isPost else {
             return SignIn.page(next: ownPage(request.query["next"]), version).response(self, for: nil)
         }
-        let form = try await readForm(Self.signInBytesMax)
-        if request.path == "/sign-out" { return .redirect(to: "/sign-in", cookie: signIn.removal) }
-        let cookie = try await signIn.cookie(for: form["token"] ?? "", isSecure: request.isSecure)
+        if request.path == "/sign-out" { return .redirect(to: "/sign-in", cookie: try await signIn.end(request)) }
+        let token = (form["token"] ?? "").filter { !$0.isWhitespace }
+        let caller = try await signIn.caller(of: token, request)
+        _ = try firstPage(of: caller)
+        let cookie = try await signIn.begin(caller, token: token, request)
         return .redirect(to: ownPage(form["next"]), cookie: cookie)
     }
 

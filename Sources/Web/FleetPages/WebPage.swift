@@ -1,5 +1,4 @@
 import FleetStatus
-import FleetStore
 import FleetWeb
 
 /// The content of a page, without the frame around it.
@@ -21,14 +20,14 @@ package struct WebPage {
         (self.title, self.menu, self.refresh, self.age, self.content) = (title, menu, refresh, age, content)
     }
 
-    func response(_ site: Site, for user: PageUser?, status: Int = 200) -> PageResponse {
+    func response(_ site: Site, for user: Caller?, status: Int = 200) -> PageResponse {
         let html: HTML = """
             <!doctype html><html lang='en'><head><meta charset='utf-8'><meta name='viewport' content='width=device-width'>
             <title>\(title) · GAIA Fleet</title><link rel='icon' href='/icon.svg?v=\(site.version)'>
             <link rel='stylesheet' href='/pages.css?v=\(site.version)'>
             \(with: script, { "<link id='extension' rel='stylesheet' href='/\($0).css?v=\(site.version)'>" })
             <script type='module' src='/pages.js?v=\(site.version)'></script></head>
-            <body data-events='\(site.events?.module ?? "")'>\(with: user, { header(site, $0) })
+            <body data-events='\(site.eventModule ?? "")'>\(with: user, { header(site, $0) })
             \(with: outcome, { "<div id='outcome' role='status'>\(HTML.notice($0.tone, "\($0.text, max: 500)"))</div>" })
             <main id='main' data-refresh='\(refresh)' data-age='\(Format.tenths(age))'>\(content)</main>
             \(with: user, Self.footer)<dialog aria-label='Action'></dialog></body></html>
@@ -37,8 +36,8 @@ package struct WebPage {
     }
 
     /// The keys 1, 2, 3 … open the entries of the menu.
-    private func header(_ site: Site, _ user: PageUser) -> HTML {
-        let routes = site.routes.filter { $0.roles.contains(user.role) }
+    private func header(_ site: Site, _ user: Caller) -> HTML {
+        let routes = site.routes.filter { $0.isOpen(to: user) }
         let entries = routes.compactMap { route in route.menu.map { (route.path, $0) } }
         return """
             <a class='skip' href='#main'>Skip to the content</a>
@@ -49,10 +48,10 @@ package struct WebPage {
             """
     }
 
-    private static func footer(_ user: PageUser) -> HTML {
+    private static func footer(_ user: Caller) -> HTML {
         """
-        <footer><p class='keys'\(if: ![.viewer, .operator].contains(user.role), " hidden")><kbd>/</kbd> find <kbd>1</kbd>–<kbd>9</kbd> pages <kbd>j</kbd> <kbd>k</kbd> rows <kbd>r</kbd> refresh</p>
-        <form method='post' action='/sign-out'><span>\(user.name, max: 100) · \(user.role.rawValue)</span><button>Sign out</button></form>
+        <footer><p class='keys'\(if: !user.has(.view), " hidden")><kbd>/</kbd> find <kbd>1</kbd>–<kbd>9</kbd> pages <kbd>j</kbd> <kbd>k</kbd> rows <kbd>r</kbd> refresh</p>
+        <form method='post' action='/sign-out'><span>\(user.name, max: 100)</span><button>Sign out</button></form>
         </footer>
         """
     }
@@ -64,6 +63,10 @@ package struct PageError: Error {
     let text: String
 
     package init(_ text: String, status: Int = 422) { (self.text, self.status) = (text, status) }
+
+    init(_ problem: Problem) {
+        self.init(problem.detail.prefix(1).uppercased() + problem.detail.dropFirst() + ".", status: problem.status.code)
+    }
 
     var page: WebPage {
         let title = status == 404 ? "Not found" : status == 503 ? "No answer" : "That did not work"

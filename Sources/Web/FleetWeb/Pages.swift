@@ -18,8 +18,12 @@ package struct PageRequest: Sendable {
     package let isPost: Bool
     package let path: String
     package let query: [String: String]
-    /// Each as `NAME=VALUE`.
+    /// The values of the headers `Cookie` and `Host`.
     package let cookies: [String]
+    package let host: String?
+    /// The client's, for the log.
+    package let address: String
+    package let authenticator: Authenticator
     /// For a POST request: whether the browser uses HTTPS, to a proxy.
     package let isSecure: Bool
 }
@@ -48,7 +52,7 @@ extension Pages {
     /// - Throws: ``Problem`` for requests that no page of ours would send.
     func respond(
         to request: Request, _ target: RequestTarget, on channel: any Channel, bodyTimeout: Duration,
-        _ isBodyRead: inout Bool
+        _ authenticator: Authenticator, _ isBodyRead: inout Bool
     ) async throws -> Response {
         guard [.get, .head, .post].contains(request.method) else {
             var problem = Problem(.methodNotAllowed, "pages support only GET, HEAD and POST")
@@ -59,10 +63,14 @@ extension Pages {
             throw Problem(
                 .forbidden, "the form comes from another site; if you use a proxy, let it pass on the header Host")
         }
-        let cookies = request.headers[values: .cookie].flatMap { $0.split { $0 == ";" || $0 == " " } }
+        // Behind a proxy, this names the client. Anybody can send the header, so it is only a hint.
+        let forwarded = request.headers.last { $0.name.canonicalName == "x-forwarded-for" }?.value.split(separator: ",").last
+        let client = forwarded.flatMap { try? SocketAddress(ipAddress: String($0.drop { $0 == " " }), port: 0).ipAddress }
         let head = PageRequest(
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
-            cookies: cookies.map { String($0) }, isSecure: request.headers[.origin]?.hasPrefix("https://") == true)
+            cookies: request.headers[values: .cookie], host: request.head.authority,
+            address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
+            authenticator: authenticator, isSecure: request.headers[.origin]?.hasPrefix("https://") == true)
         let page = try await answer(head) { limit in
             let timer = channel.eventLoop.scheduleTask(in: TimeAmount(bodyTimeout)) { channel.close(promise: nil) }
             defer { timer.cancel() }

@@ -14,7 +14,7 @@ struct ClassPages: PageBuilder {
     ]
 
     static var part: PagePart {
-        let needs = Route.Needs.scoped("class")
+        let needs = Need.scoped("class")
         func route(
             _ path: String, menu: String? = nil, _ build: @escaping @Sendable (ClassPages) async throws -> WebPage
         ) -> PageRoute {
@@ -26,13 +26,14 @@ struct ClassPages: PageBuilder {
                 return page
             }
         }
+        var list = route("/classes", menu: "Classes") { try await $0.classesPage() }
+        list.start = { try await Self(context: $0).startPage() }
         var part = PagePart(routes: [
-            route("/classes", menu: "Classes") { try await $0.classesPage() },
+            list,
             route("/class") { try await $0.classPage() },
             route("/learner") { try await $0.learnerPage() },
             PageRoute("/answer", needs: needs, post: { try await Self(context: $0).answerAlert() }),
         ])
-        part.startPage = { try await Self(context: $0).startPage() }
         part.assets = [
             "/classroom.css": Asset(EmbeddedText.classroom_css, type: "text/css"),
             "/classroom.js": Asset(EmbeddedText.classroom_js, type: "text/javascript"),
@@ -48,7 +49,7 @@ struct ClassPages: PageBuilder {
     }
 
     private func classroom(_ id: String, _ view: Classroom.View) async throws -> Classroom {
-        try require(Grant("class", id))
+        try user.require(Grant("class", id))
         guard let room = try await classrooms.read(id, view) else {
             throw PageError("There is no such class. Choose one under Classes.", status: 404)
         }
