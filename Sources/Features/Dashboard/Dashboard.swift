@@ -54,23 +54,28 @@ final class Dashboard: Sendable {
     }
 
     private var routes: [PageRoute] {
-        let overview = PageRoute("/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
+        let overview = PageRoute(
+            "/", menu: "Overview", needs: .grant(.view), page: { await self.pages($0).overviewPage() })
         var jobs = PageRoute("/jobs", menu: "Jobs", needs: .grant(.view), page: { try await self.pages($0).jobsPage() })
         jobs.header =
             "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"
         return [
             overview, jobs,
             PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
-            PageRoute("/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
+            PageRoute(
+                "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
             PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
             PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
             PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
             PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),
-            PageRoute("/schedules", menu: "Schedules", needs: .grant(.view), page: { try await self.pages($0).schedulesPage() }),
+            PageRoute(
+                "/schedules", menu: "Schedules", needs: .grant(.view),
+                page: { try await self.pages($0).schedulesPage() }),
             PageRoute("/limits", menu: "Limits", needs: .grant(.view), page: { try await self.pages($0).limitsPage() }),
             PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
-            PageRoute("/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
+            PageRoute(
+                "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
         ]
     }

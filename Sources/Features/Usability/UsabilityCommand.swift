@@ -29,7 +29,8 @@ struct UsabilityCommand: AsyncParsableCommand {
         @Argument(help: "The class, as events name it.", transform: checked(Field.check(classID:)))
         var id: String
         @Option(
-            help: ArgumentHelp("The teacher's name; empty for none. Only the grant class:ID gives access.", valueName: "name"),
+            help: ArgumentHelp(
+                "The teacher's name; empty for none. Only the grant class:ID gives access.", valueName: "name"),
             transform: nameOrNothing)
         var teacher: String?
         @Option(help: "What pages call the class.", transform: nameOrNothing)

@@ -104,7 +104,8 @@ package struct JobExplainer: Sendable {
     {
         if let request = job.cancelRequest {
             return (
-                "cancelling", "It is running on \(owner.name) and was cancelled at \(request.at): \(shown(request.reason))."
+                "cancelling",
+                "It is running on \(owner.name) and was cancelled at \(request.at): \(shown(request.reason))."
             )
         }
         if !owner.isConnected {
@@ -118,7 +119,8 @@ package struct JobExplainer: Sendable {
         if let lock = job.awaitedLock {
             let holder = lock.holder.map { "held by \($0)\(lock.worker.map { " on \($0)" } ?? "")" } ?? "just released"
             return (
-                "waiting-for-lock", "It is running on \(owner.name) and waits for the lock '\(shown(lock.name))', \(holder)."
+                "waiting-for-lock",
+                "It is running on \(owner.name) and waits for the lock '\(shown(lock.name))', \(holder)."
             )
         }
         var sentence = "It is running on \(owner.name), attempt \(job.attempt) of \(job.attemptsMax)"

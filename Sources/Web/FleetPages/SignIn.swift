@@ -56,16 +56,17 @@ final class SignIn: Sendable {
     init(lifetime: Duration) { self.lifetime = lifetime }
 
     func caller(of token: String, _ request: PageRequest) async throws -> Caller {
-        do {
+        let refusal: Problem
+        do throws(Problem) {
             return try await request.authenticator.caller(of: token, from: "\(request.address), at /sign-in")
-        } catch  where error.status == .unauthorized {
-            defer { delayed.subtract(1, ordering: .relaxed) }
-            guard delayed.add(1, ordering: .relaxed).newValue <= Self.delayedMax else {
-                throw PageError("This token is not valid, and too many sign-ins fail. Check the token.", status: 429)
-            }
-            try await Task.sleep(for: Self.delay)
-            throw PageError("You are not signed in: \(error.detail).", status: 403)
+        } catch { refusal = error }
+        guard refusal.status == .unauthorized else { throw refusal }
+        defer { delayed.subtract(1, ordering: .relaxed) }
+        guard delayed.add(1, ordering: .relaxed).newValue <= Self.delayedMax else {
+            throw PageError("This token is not valid, and too many sign-ins fail. Check the token.", status: 429)
         }
+        try await Task.sleep(for: Self.delay)
+        throw PageError("You are not signed in: \(refusal.detail).", status: 403)
     }
 
     /// - Returns: the value of `Set-Cookie`, here and below.

@@ -64,8 +64,11 @@ extension Pages {
                 .forbidden, "the form comes from another site; if you use a proxy, let it pass on the header Host")
         }
         // Behind a proxy, this names the client. Anybody can send the header, so it is only a hint.
-        let forwarded = request.headers.last { $0.name.canonicalName == "x-forwarded-for" }?.value.split(separator: ",").last
-        let client = forwarded.flatMap { try? SocketAddress(ipAddress: String($0.drop { $0 == " " }), port: 0).ipAddress }
+        let forwarded = request.headers.last { $0.name.canonicalName == "x-forwarded-for" }?.value.split(separator: ",")
+            .last
+        let client = forwarded.flatMap {
+            try? SocketAddress(ipAddress: String($0.drop { $0 == " " }), port: 0).ipAddress
+        }
         let head = PageRequest(
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
             cookies: request.headers[values: .cookie], host: request.head.authority,

@@ -85,7 +85,8 @@ final class Responder: HTTPResponder {
                 span.operationName = "\(request.method.rawValue) \(target.path)"
                 let page = try await explaining(request) {
                     try await pages.respond(
-                        to: request, target, on: context.channel, bodyTimeout: configuration.bodyTimeout, authenticator, &isBodyRead)
+                        to: request, target, on: context.channel, bodyTimeout: configuration.bodyTimeout, authenticator,
+                        &isBodyRead)
                 }
                 return finished(page)
             }

@@ -17,7 +17,8 @@ extension DashboardPages {
             let job = lock.worker == nil ? nil : JobIdentity(lock.holder)
             let holder: HTML = job.map { .link(to: $0) } ?? "\(lock.holder, max: 200)"
             return [
-                isHidden(lock.holder) ? .concealed : "<b>\(lock.name, max: 200)</b>", "\(holder)\(with: lock.worker, { "<small>\($0, max: 100)</small>" })",
+                isHidden(lock.holder) ? .concealed : "<b>\(lock.name, max: 200)</b>",
+                "\(holder)\(with: lock.worker, { "<small>\($0, max: 100)</small>" })",
                 "\(lock.waiters)",
                 .time(lock.acquiredAt), .time(lock.until),
                 button("Release", "release lock", ["lock": lock.name, "token": String(lock.token)]),

@@ -3,7 +3,8 @@ import FleetStore
 
 /// The instances in the registry.
 struct ServicesPage: PageBuilder {
-    static let route = PageRoute("/services", menu: "Services", needs: .grant(.view), page: { try await Self(context: $0).page() })
+    static let route = PageRoute(
+        "/services", menu: "Services", needs: .grant(.view), page: { try await Self(context: $0).page() })
 
     let context: PageContext
 

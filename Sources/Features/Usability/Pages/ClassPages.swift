@@ -70,7 +70,8 @@ struct ClassPages: PageBuilder {
             let waiting = entry.waiting - entry.escalated
             return [
                 "<a href='\(address("/class", ["id": entry.id]))'>\(entry.title, max: 100)</a>",
-                "\(entry.teacher ?? "", max: 100) \(if: entry.teacher == nil, .badge("no teacher", .warning))", "\(entry.present)",
+                "\(entry.teacher ?? "", max: 100) \(if: entry.teacher == nil, .badge("no teacher", .warning))",
+                "\(entry.present)",
                 "\(entry.struggling)",
                 """
                 \(if: entry.escalated > 0, .badge("\(entry.escalated) escalated", .bad)) \
