@@ -159,7 +159,7 @@ let featureTargets: [Target] = [
     features.tests("DashboardTests", ["FleetChaos", "WebTestKit"]),
 
     features.library(
-        "MemoryFeature", feature + ["GatewayFeature", "APISubsystem", "AddressPolicy", metrics],
+        "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],
         texts: ["Queries", "Schema", "openapi.json"], isTestable: true),
     features.tests(
         "MemoryTests", ["MemoryFeature", "WebTestKit", metricsTestKit], exclude: ["Resources"]),

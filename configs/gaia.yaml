@@ -324,9 +324,11 @@ pull:
   lease_ms: 30000
   # How long a task is reserved for the sessions that prefer its lesson.
   affinity_wait_ms: 5000
+  # The maximum number of live workers and sessions of one token.
+  workers: 1000
   # For gaia mcp: the address of gaia web.
   url: http://127.0.0.1:8080
-  # For gaia mcp: an access token from 'gaia token add'.
+  # For gaia mcp: a token with the grants work:session and memory.
   # token: gaia_0123abcd
   # A file that contains that token.
   # token_file: /run/secrets/gaia-pull-token
@@ -390,6 +392,12 @@ memory:
   language: english
   # The maximum number of memories of a user.
   per_user: 100000
+  # The maximum number of memories of a token, for all its users together.
+  per_principal: 1000000
+  # The maximum size of the memories of a token, without their vectors.
+  principal_bytes: 1073741824
+  # The same for a user who stores memories with a JWT.
+  user_bytes: 8388608
   # The size of each process's cache of vectors. With pgvector there is none.
   cache_bytes: 67108864
   # How long a search waits for the embedding of its query. Then it searches only the text.

@@ -3,7 +3,7 @@
 
 Run ./gaia up, and paste its export lines into a second terminal. There:
 
-    export GAIA_PULL_TOKEN=$(./gaia token add my-sessions --subsystem session)
+    export GAIA_PULL_TOKEN=$(./gaia token add my-sessions --grant work:session)
     docs/examples/lesson.py
 
 The sessions only pretend to work. Real ones use gaia mcp; see docs/mcp.md.
@@ -65,17 +65,17 @@ def session(name):
     send("leave")
 
 
-for variable in ("GAIA_PULL_URL", "GAIA_PULL_TOKEN", "GAIA_HTTP_TOKEN"):
+for variable in ("GAIA_PULL_URL", "GAIA_PULL_TOKEN", "GAIA_TOKEN"):
     if variable not in os.environ:
         sys.exit(f"{variable} is not set.\n\n{__doc__}")
 for number, (title, path) in enumerate(TASKS, 1):
     # The capability keeps real sessions away from these tasks. The priority puts them before real tasks.
     payload = {"title": title, "lesson": LESSON, "paths": [path], "capabilities": [LESSON], "priority": 100}
-    post("/v1/jobs", token="GAIA_HTTP_TOKEN", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload)
+    post("/v1/jobs", token="GAIA_TOKEN", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload)
 with concurrent.futures.ThreadPoolExecutor(3) as threads:
     try:
         for ended in concurrent.futures.as_completed([threads.submit(session, name) for name in ("ada", "grace", "linus")]):
             ended.result()
     finally:
         stop.set()
-print(f"{len(finished)} of {len(TASKS)} tasks are done. See: gaia lesson progress {LESSON}")
+print(f"{len(finished)} of {len(TASKS)} tasks are done. See: gaia lesson show {LESSON}")

@@ -21,7 +21,7 @@ while true; do
     status=$(send renew | jq -r '.code // .status')
     case $status in
         draining) break ;;
-        stale-epoch | unknown-worker) me=$(register "$(jq .worker <<<"$me")") ;;
+        stale_epoch | unknown_worker) me=$(register "$(jq .worker <<<"$me")") ;;
     esac
     job=$(send 'claim?wait=5' "{\"request\": \"$$-$RANDOM-$RANDOM\"}" | jq '.jobs[0] // empty')
     [[ $job ]] || continue

@@ -28,19 +28,24 @@ package struct SubsystemFactory: Sendable {
     package final class Context {
         package let settings: FleetConfiguration
         package let metrics: any MetricsFactory
-        fileprivate let database: OnDemand<PostgresPool>?
+        /// Nil for commands that only list job types.
+        private let database: PostgresConfiguration?
+        fileprivate var databases: [HandlerDatabase] = []
         fileprivate var resources: [any Subsystem] = []
 
-        fileprivate init(settings: FleetConfiguration, metrics: any MetricsFactory, database: OnDemand<PostgresPool>?) {
+        fileprivate init(settings: FleetConfiguration, metrics: any MetricsFactory, database: PostgresConfiguration?) {
             (self.settings, self.metrics, self.database) = (settings, metrics, database)
         }
 
-        /// Returns the connections for a handler.
-        package var pool: @Sendable () -> PostgresPool {
-            { [database] in
-                guard let database else { preconditionFailure("a command that only lists job types has run a job") }
-                return database.use()
-            }
+        /// The size of a pool of ``newPool()``.
+        package static let connections = 2
+
+        /// Connections for the handlers of one subsystem. They are not shared, so its slow statements cannot delay another subsystem.
+        package func newPool() -> @Sendable () -> PostgresPool {
+            guard let database else { return { preconditionFailure("a command that only lists job types has run a job") } }
+            let own = HandlerDatabase(database, logger: settings.logger("gaia"))
+            databases.append(own)
+            return { own.pool.use() }
         }
 
         /// A resource that several subsystems use. It is created once, and closed after all of them.
@@ -80,7 +85,7 @@ extension [SubsystemFactory] {
 
     /// Creates the subsystems and what they share. A worker must close them in the returned order.
     package func make(_ settings: FleetConfiguration, metrics: any MetricsFactory) async throws -> [any Subsystem] {
-        try await SubsystemFactory.make(self, settings, metrics, database: try HandlerDatabase(settings))
+        try await SubsystemFactory.make(self, settings, metrics, database: try settings.database("gaia handlers"))
     }
 
     /// Runs `body` with the subsystems for a worker. They are closed when it returns, even if the worker has not run: a thread
@@ -105,9 +110,9 @@ extension SubsystemFactory {
     /// - Parameter database: nil for commands that only list job types.
     fileprivate static func make(
         _ factories: [SubsystemFactory], _ settings: FleetConfiguration, _ metrics: any MetricsFactory,
-        database: HandlerDatabase?
+        database: PostgresConfiguration?
     ) async throws -> [any Subsystem] {
-        let context = Context(settings: settings, metrics: metrics, database: database?.pool)
+        let context = Context(settings: settings, metrics: metrics, database: database)
         var made: [any Subsystem] = []
         do {
             for factory in factories { made.append(try (database == nil ? factory.describe : factory.make)(context)) }
@@ -116,7 +121,7 @@ extension SubsystemFactory {
             throw error
         }
         made += context.resources
-        if let database { made.append(database) }
+        made += context.databases as [any Subsystem]
         return made.map { ClosedOnce($0) }
     }
 }
@@ -144,14 +149,14 @@ private struct HandlerDatabase: Subsystem {
     let pool: OnDemand<PostgresPool>
     private let logger: Logger
 
-    init(_ settings: FleetConfiguration) throws {
-        var configuration = FleetStore.keyed(try settings.database("gaia handlers"))
-        configuration.poolSize = 2
+    init(_ database: PostgresConfiguration, logger: Logger) {
+        var configuration = FleetStore.keyed(database)
+        configuration.poolSize = SubsystemFactory.Context.connections
         configuration.retriesFirstLogin = true
         configuration.waitsAfterCancellation = false
         // A worker that hangs must not keep its locks.
         configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"
-        logger = settings.logger("gaia")
+        self.logger = logger
         // A handler must not keep the pool for longer without asking for it again.
         pool = OnDemand(idleTime: .seconds(120)) { [configuration, logger] in
             PostgresPool(configuration: configuration, logger: logger)

@@ -163,8 +163,8 @@ final class EnqueueService: Sendable {
         let message = rejection.deadLetter(delivery, worker: name, frameMax: publisher.frameMax)
         switch await publisher.publish([message] + notices)[0] {
         case .confirmed: consumer.acknowledge([delivery.tag])
-        // Let the broker move the original message.
-        case .unsendable: consumer.reject([delivery.tag], requeue: false)
+        // The broker moves the original message, as soon as gaia.dead has room.
+        case .unsendable, .refused, .returned: consumer.reject([delivery.tag], requeue: false)
         default: consumer.reject([delivery.tag], requeue: true)
         }
     }

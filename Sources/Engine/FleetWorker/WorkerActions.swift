@@ -45,7 +45,11 @@ extension Worker {
         case .conclude(let batch): conclude(batch)
         case .acknowledge(let tags): consumer.acknowledge(tags)
         case .requeue(let tags): consumer.reject(tags, requeue: true)
-        case .deadLetter(let tags): consumer.reject(tags, requeue: false)
+        case .deadLetter(let tags):
+            logger.warning(
+                "\(tags.count) messages are too large, or \(FleetBroker.deadQueue) is full; the broker keeps them in their queue "
+                    + "until it can move them there. See: gaia dead list")
+            consumer.reject(tags, requeue: false)
         case .lost(let loss, let running):
             let why =
                 loss == .ended
@@ -152,7 +156,7 @@ extension Worker {
             if case .unsendable(let why) = outcome {
                 logger.error(
                     "a message for \(message.exchange)/\(message.routingKey) cannot be sent and is dropped: \(why)")
-            } else {
+            } else if message.exchange != FleetBroker.deadExchange || !outcome.isRefusal(isOpen: false) {
                 (open, reason) = (open + 1, "\(outcome)")
             }
         }

@@ -32,6 +32,8 @@ package struct Memory: Codable, Sendable {
 package struct MemoryError: Error, Sendable, CustomStringConvertible {
     /// The raw value is the HTTP status.
     package enum Kind: Int, Sendable {
+        /// The principal has reached its quota.
+        case full = 403
         case notFound = 404
         case conflict = 409
         case invalid = 422

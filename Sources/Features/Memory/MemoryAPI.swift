@@ -3,7 +3,6 @@ import FleetModel
 import FleetStore
 import FleetWeb
 import Foundation
-import GatewayFeature
 import HTTPTypes
 import Hummingbird
 import Logging
@@ -16,14 +15,11 @@ final class MemoryAPI: WebPart {
     private let database: OnDemand<PostgresPool>
     private let logger: Logger
     private let bodyLimit: BodyLimit
-    /// Nil if there are no gateways.
-    private let gateways: Credential?
 
     init(_ context: WebContext) throws {
         let (settings, http) = (context.settings, context.configuration)
         // Enough for the longest text with all characters escaped, and for the longest vector.
         bodyLimit = BodyLimit(min(256 << 10, http.bodyBytesMax), "; split the text into single facts")
-        gateways = context.part(GatewayAPI.self)?.credential
         var configuration = FleetStore.keyed(http.database)
         configuration.applicationName = "\(http.name) memory"
         (configuration.acquireTimeout, configuration.statementTimeout) = (http.backendTimeout, .seconds(30))
@@ -32,7 +28,7 @@ final class MemoryAPI: WebPart {
             PostgresPool(configuration: configuration, logger: logger)
         }
         (self.database, self.logger) = (database, logger)
-        store = try settings.memoryStore(metrics: context.metrics) { database.use() }
+        store = try settings.memoryStore(metrics: context.metrics, connections: configuration.poolSize) { database.use() }
     }
 
     var services: [any Service] { [Upkeep(api: self)] }
@@ -61,24 +57,15 @@ final class MemoryAPI: WebPart {
 
     var openAPI: String? { EmbeddedText.openapi_json }
 
-    var routes: [RouteGroup] {
-        // A gateway must name the principal of its client.
-        [group("/memories", .either) { try $0.memoryPrincipal() }]
-            + (gateways.map { [group("/gateway/memory", $0) { try $0.principal() }] } ?? [])
-    }
-
     fileprivate static let pathAdvice = "this path does not exist; end it with search, context or the id of a memory"
 
-    private func group(
-        _ prefix: String, _ credential: Credential, principal: @escaping @Sendable (HTTPCall) throws -> String
-    ) -> RouteGroup {
+    var routes: [RouteGroup] {
         func route(
             _ method: HTTPRequest.Method, _ path: String = "", query: [String] = [],
             _ perform: @escaping @Sendable (HTTPCall, _ principal: String) async throws -> any Encodable
         ) -> Route {
-            Route(method, path, query: query) { call in
-                let principal = try principal(call)
-                return try await retryingOnce { try await Self.answer(call) { try await perform(call, principal) } }
+            Route(method, path, needs: .grant(.memory), query: query) { call in
+                try await retryingOnce { try await Self.answer(call) { try await perform(call, call.caller.principal) } }
             }
         }
         let filters = ["user", "type", "tags", "session", "since", "until"]
@@ -99,8 +86,7 @@ final class MemoryAPI: WebPart {
             route(.patch, "{id}") { try await store.change($0.memoryID(), $0.decode(MemoryChange.schema), as: $1) },
             route(.delete, "{id}") { ["deleted": try await store.delete($0.memoryID(), as: $1)] },
         ]
-        return RouteGroup(
-            prefix, credential: credential, bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)
+        return [RouteGroup("/memories", bodyLimit: bodyLimit, notFound: { _ in Self.pathAdvice }, routes)]
     }
 
     private static func answer(_ call: HTTPCall, _ perform: () async throws -> any Encodable) async throws -> Response {
@@ -109,6 +95,7 @@ final class MemoryAPI: WebPart {
             let isNew = (output as? StoreOutput)?.created == true
             return .json(isNew ? .created : .ok, Array(try PayloadCoding.encode(output).utf8))
         } catch let error as MemoryError {
+            if error.kind == .full { throw Problem(.forbidden, code: "memory_quota", error.description) }
             // Only these constants have a reason phrase, which is the problem's title.
             let statuses: [HTTPResponse.Status] = [.badRequest, .notFound, .conflict, .unprocessableContent]
             throw statuses.first { $0.code == error.kind.rawValue }.map { Problem($0, error.description) }
@@ -122,14 +109,10 @@ final class MemoryAPI: WebPart {
 }
 
 extension HTTPCall {
-    /// An access token is its own principal. With `http.token` you can name any.
-    fileprivate func memoryPrincipal() throws -> String {
-        guard let accessToken else { return headers.contains(.principal) ? try principal() : "fleet" }
-        guard accessToken.subsystems.contains("session") else {
-            throw Problem(
-                .forbidden, "this token is not for sessions; use one from: gaia token add NAME --subsystem session")
-        }
-        return "token:\(accessToken.name)"
+    /// A user's token is only for the memories about that user.
+    private func checkUser(_ user: String) throws {
+        guard let own = caller.user, !own.utf8.elementsEqual(user.utf8) else { return }
+        throw Problem(.forbidden, "'user' must be \(own), the user of your token")
     }
 
     fileprivate func memoryID() throws -> Int64 {
@@ -142,15 +125,17 @@ extension HTTPCall {
     /// Unknown members are an error: a misspelt filter would otherwise find too much.
     fileprivate func decode<Body: Decodable>(_ schema: JSONSchema) throws -> Body {
         if case .members(let known, _, _, _) = schema {
-            _ = try DocumentFields(
+            let fields = try DocumentFields(
                 RawJSON(body).text[...].utf8, of: "the body", known: known.keys.sorted(),
                 otherwise: "the body must be a JSON object")
+            if let user = fields.json("user")?.string { try checkUser(user) }
         }
         return try PayloadCoding.decode(Body.self, from: body)
     }
 
     fileprivate func filter() throws -> SearchParameters {
         guard let user = target.query["user"] else { throw InvalidParameters("the query parameter 'user' is missing") }
+        try checkUser(user)
         var filter = SearchParameters(user: user, query: target.query["about"])
         (filter.type, filter.session) = (target.query["type"], target.query["session"])
         filter.tags = target.query["tags"]?.components(separatedBy: ",")

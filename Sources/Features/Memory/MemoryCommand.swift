@@ -5,6 +5,7 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import Foundation
+import PostgresClient
 
 extension SearchParameters.Mode: ExpressibleByArgument {}
 
@@ -12,14 +13,26 @@ extension SearchParameters.Mode: ExpressibleByArgument {}
 struct MemoryCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "memory", abstract: "Store, find and delete the memories of users.",
-        subcommands: [Add.self, List.self, Search.self, Context.self, Delete.self, Models.self, DropModel.self])
+        subcommands: [Add.self, List.self, Search.self, Context.self, Remove.self, Model.self])
 
     struct User: ParsableArguments {
         @OptionGroup var settings: SettingsOptions
-        @Option(name: .long, help: "Who has stored them, such as key:tutor, user:ada or token:sessions.")
+        @Option(name: .long, help: "Who has stored them, such as token:tutor or user:ada.")
         var principal = MemoryStore.defaultPrincipal
         @Argument(help: ArgumentHelp("Whose memories.", valueName: "user"))
         var name: String
+
+        /// A principal that names only a token stands for the current token with that name.
+        func withMemories(_ body: @Sendable (MemoryStore, _ principal: String) async throws -> Void) async throws {
+            try await settings.withMemories { store in
+                let parts = principal.split(separator: ":")
+                guard parts.count == 2, parts[0] == "token" else { return try await body(store, principal) }
+                guard let row = try await store.execute(SQL.tokenPrincipal, [.text(String(parts[1]))]).first else {
+                    throw MemoryError(.notFound, "there is no token '\(parts[1])'; to see all: gaia token list")
+                }
+                try await body(store, row.get(0))
+            }
+        }
     }
 
     struct Filter: ParsableArguments {
@@ -44,7 +57,7 @@ struct MemoryCommand: AsyncParsableCommand {
             if json { return Terminal.print("\(try PayloadCoding.encode(output))") }
             if memories.isEmpty {
                 return Terminal.print(
-                    "no memories were found for the user \(user.name) of the principal \(user.principal); for those of a key, add --principal key:NAME"
+                    "no memories were found for the user \(user.name) of the principal \(user.principal); for those of a token, add --principal token:NAME"
                 )
             }
             let rows = memories.map { memory in
@@ -74,10 +87,10 @@ struct MemoryCommand: AsyncParsableCommand {
         var replaces: Int64?
 
         func run() async throws {
-            try await user.settings.withMemories { store in
+            try await user.withMemories { store, principal in
                 var new = StoreParameters(user: user.name, content: content)
                 (new.type, new.tags, new.source, new.language, new.replaces) = (type, tag, source, language, replaces)
-                let output = try await store.store(new, as: user.principal)
+                let output = try await store.store(new, as: principal)
                 Terminal.print("\(output.created ? "stored" : "already stored") as memory \(output.memory.id)")
             }
         }
@@ -92,8 +105,8 @@ struct MemoryCommand: AsyncParsableCommand {
         var after: Int64?
 
         func run() async throws {
-            try await user.settings.withMemories { store in
-                let page = try await store.list(filter.parameters(user), after: after, as: user.principal)
+            try await user.withMemories { store, principal in
+                let page = try await store.list(filter.parameters(user), after: after, as: principal)
                 try filter.print(page.memories, or: page, user)
                 if let next = page.next, !filter.json { Terminal.print("there are more: add --after \(next)") }
             }
@@ -111,10 +124,10 @@ struct MemoryCommand: AsyncParsableCommand {
         @OptionGroup var filter: Filter
 
         func run() async throws {
-            try await user.settings.withMemories { store in
+            try await user.withMemories { store, principal in
                 var search = filter.parameters(user, query: query)
                 search.mode = mode
-                let output = try await store.search(search, as: user.principal)
+                let output = try await store.search(search, as: principal)
                 try filter.print(output.memories, or: output, user)
                 if let notice = output.notice, !filter.json { Terminal.error("\(notice)") }
             }
@@ -137,50 +150,52 @@ struct MemoryCommand: AsyncParsableCommand {
         }
 
         func run() async throws {
-            try await user.settings.withMemories { store in
+            try await user.withMemories { store, principal in
                 let context = try await store.context(
-                    SearchParameters(user: user.name, query: about), budget: budget, as: user.principal)
+                    SearchParameters(user: user.name, query: about), budget: budget, as: principal)
                 for line in context.text.split(separator: "\n") { Terminal.print("\(String(line))") }
                 if let notice = context.notice { Terminal.error("\(notice)") }
             }
         }
     }
 
-    struct Delete: AsyncParsableCommand {
+    struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Delete one memory of a user, or all.", discussion: "This cannot be undone.")
+            abstract: "Delete one memory of a user.",
+            discussion: "This cannot be undone. To delete everything about a person: gaia forget.")
 
         @OptionGroup var user: User
-        @Option(name: .long, help: "The memory to delete.")
-        var id: Int64?
-        @Flag(name: .long, help: "Delete all memories of the user.")
-        var all = false
-
-        func validate() throws { guard (id == nil) == all else { throw ValidationError("give either --id or --all") } }
+        @Argument(help: "The memory to delete.")
+        var id: Int64
 
         func run() async throws {
-            try await user.settings.withMemories { store in
-                if let id, try await store.memory(id, as: user.principal).user != user.name {
+            try await user.withMemories { store, principal in
+                guard try await store.memory(id, as: principal).user == user.name else {
                     throw MemoryError(.notFound, "memory \(id) belongs to another user; check the id")
                 }
-                let count =
-                    if let id { try await store.delete(id, as: user.principal) } else {
-                        try await store.delete(user: user.name, as: user.principal)
-                    }
-                Terminal.print("memories deleted: \(count)")
+                Terminal.print("memories deleted: \(try await store.delete(id, as: principal))")
             }
         }
     }
 
-    struct Models: AsyncParsableCommand {
+    struct Model: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the embedding models, and how many memories wait for their vectors.")
+            abstract: "See and remove embedding models.", subcommands: [ListModels.self, RemoveModel.self])
+    }
+
+    struct ListModels: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the embedding models, and how many memories wait for their vectors.")
 
         @OptionGroup var settings: SettingsOptions
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
 
         func run() async throws {
             try await settings.withMemories { store in
-                let rows = try await store.modelProgress().map {
+                let models = try await store.modelProgress()
+                if json { return Terminal.print(try Terminal.json(models)) }
+                let rows = models.map {
                     [$0.name, "\($0.dimensions)", $0.isReady ? "ready" : "filling"]
                         + [$0.vectors, $0.waiting].map(Terminal.grouped)
                 }
@@ -192,12 +207,12 @@ struct MemoryCommand: AsyncParsableCommand {
         }
     }
 
-    struct DropModel: AsyncParsableCommand {
+    struct RemoveModel: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Delete the vectors of a model that the settings no longer name.")
+            commandName: "remove", abstract: "Delete the vectors of a model that the settings no longer name.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The model, as 'gaia memory models' lists it.")
+        @Argument(help: "The model, as 'gaia memory model list' lists it.")
         var model: String
         @Argument(help: "Its dimensions.")
         var dimensions: Int32
@@ -220,7 +235,7 @@ extension SettingsOptions {
             // Dropping a model can delete millions of rows.
             try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
                 try await ledger.requireSchema([.engine, .memory])
-                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true) { ledger.pool }
+                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true, connections: 2) { ledger.pool }
                 var failure: (any Error)?
                 do { try await body(store) } catch { failure = error }
                 await store.close()

@@ -7,24 +7,23 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
-import GatewayFeature
 import PostgresClient
 
 /// What applications remember about their users.
-package struct MemoryFeature: Feature, BehindGateway {
+package struct MemoryFeature: Feature {
     package let name = "memory"
     package let commandGroup = "Tutoring"
     package let schema: Schema? = .memory
     package let settings: [any SettingGroup.Type] = [MemorySettings.self]
     package let subsystems = [
         SubsystemFactory(name: "memory") {
-            MemorySubsystem(try $0.settings.memoryStore(metrics: $0.metrics, pool: $0.pool))
+            MemorySubsystem(try $0.settings.memoryStore(metrics: $0.metrics, connections: SubsystemFactory.Context.connections, pool: $0.newPool()))
         }
     ]
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
     /// The payloads of these jobs are data about people.
     package let privateTypes = ["memory"]
-    package let gatewayPaths = ["memory"]
+    package let internalTypes = [EmbedParameters.type.name]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
         "gaia_memory_embeddings_total":
@@ -32,6 +31,16 @@ package struct MemoryFeature: Feature, BehindGateway {
     ]
 
     package init() {}
+
+    /// The subject of a job names its principal. So it must be the caller's own, unless the caller can do everything.
+    package func admit(_ job: Job, from caller: Caller) throws {
+        guard job.type.subsystem == name else { return }
+        try caller.require(.memory)
+        guard caller.user == nil else { throw Problem(.forbidden, "a user cannot enqueue memory jobs; use /memories") }
+        guard job.subject == caller.principal || caller.has(Grant("*")) else {
+            throw Problem(.forbidden, "the 'subject' of a memory job must be your principal, \(caller.principal); or use /memories")
+        }
+    }
 
     package func web(_ context: WebContext) throws -> (any WebPart)? { try MemoryAPI(context) }
 
@@ -57,13 +66,17 @@ package struct MemoryFeature: Feature, BehindGateway {
     }
 }
 
+extension Grant {
+    static let memory = Grant("memory")
+}
+
 extension Schema {
     static let memory = Schema(name: "memory", tables: EmbeddedText.tables_sql, functions: [EmbeddedText.functions_sql])
 }
 
 extension FleetConfiguration {
     package func memoryStore(
-        metrics: any MetricsFactory, isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
+        metrics: any MetricsFactory, isCommand: Bool = false, connections: Int, pool: @escaping @Sendable () -> PostgresPool
     )
         throws -> MemoryStore
     {
@@ -73,7 +86,7 @@ extension FleetConfiguration {
         do {
             return try MemoryStore(
                 memory, api: settings(APISettings.self), metrics: metrics, logger: logger, isCommand: isCommand,
-                pool: pool)
+                connections: connections, pool: pool)
         } catch let error as InvalidSetting {
             throw ConfigurationError(error.description)
         }

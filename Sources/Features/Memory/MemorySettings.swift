@@ -11,6 +11,9 @@ package struct MemorySettings: SettingGroup {
 
     package var language = "english"
     package var memoriesMax = 100_000
+    package var principalMemoriesMax = 1_000_000
+    package var principalBytesMax = 1 << 30
+    package var userBytesMax = 8 << 20
     package var cacheBytes = 64 << 20
     package var queryTimeout: Duration = .seconds(2)
     package var batchTimeout: Duration = .seconds(60)
@@ -26,6 +29,15 @@ package struct MemorySettings: SettingGroup {
     package static let settings: [Setting<MemorySettings>] = [
         .text("memory.language", \.language, "The language for stemming, if a memory names none."),
         .number("memory.per_user", \.memoriesMax, 1...1_000_000, "The maximum number of memories of a user."),
+        .number(
+            "memory.per_principal", \.principalMemoriesMax, 1...1_000_000_000,
+            "The maximum number of memories of a token, for all its users together."),
+        .number(
+            "memory.principal_bytes", \.principalBytesMax, 1...1_099_511_627_776,
+            "The maximum size of the memories of a token, without their vectors."),
+        .number(
+            "memory.user_bytes", \.userBytesMax, 1...1_099_511_627_776,
+            "The same for a user who stores memories with a JWT."),
         .number(
             "memory.cache_bytes", \.cacheBytes, 0...1_099_511_627_776,
             "The size of each process's cache of vectors. With pgvector there is none."),

@@ -11,7 +11,7 @@ import Synchronization
 /// Each method takes a principal, and sees only that principal's users. They throw ``MemoryError``, `InvalidParameters` or
 /// `PostgresError`, and all can be repeated.
 package final class MemoryStore: Sendable {
-    /// The principal of `http.token`, of commands, and of jobs that name none.
+    /// The principal of commands and jobs that name none.
     package static let defaultPrincipal = "fleet"
 
     let settings: MemorySettings
@@ -19,8 +19,8 @@ package final class MemoryStore: Sendable {
     /// Nil without models.
     let embedder: Embedder?
     let cache: VectorCache
-    /// Lets each principal run two text searches at a time, so that expensive queries leave connections for the others.
-    let textSearches = HostGate(calls: 1_000, callsPerHost: 2)
+    /// Gives each principal at most half of the connections, so that its expensive statements leave some for the others.
+    private let principals: HostGate
     let metrics: any MetricsFactory
     let pool: @Sendable () -> PostgresPool
     private let logger: Logger
@@ -34,15 +34,17 @@ package final class MemoryStore: Sendable {
 
     /// - Parameters:
     ///   - isCommand: an operator's shell can have old settings, so it registers no model. Its reads are no accesses either.
+    ///   - connections: the size of the pool.
     ///   - pool: is called for each statement, so a process that uses no memories needs no connections.
     /// - Throws: ``InvalidSetting``.
     package init(
         _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory, logger: Logger,
-        isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
+        isCommand: Bool = false, connections: Int = 4, pool: @escaping @Sendable () -> PostgresPool
     ) throws {
         (self.settings, self.metrics, self.logger, self.pool) = (settings, metrics, logger, pool)
         (self.isCommand, models) = (isCommand, try settings.models())
         embedder = models.isEmpty ? nil : try Embedder(models, api, metrics: metrics)
+        principals = HostGate(calls: 1_000, callsPerHost: max(1, connections / 2))
         cache = VectorCache(bytesMax: settings.cacheBytes)
     }
 
@@ -59,7 +61,7 @@ package final class MemoryStore: Sendable {
                 .text(new.language ?? settings.language), .textArray(new.tags ?? []), .text(new.metadata?.text ?? "{}"),
                 .text(new.session ?? ""), .text(new.source ?? ""), new.replaces.map { .int64($0) } ?? .null,
                 .int32(Int32(settings.memoriesMax)), .optional(job),
-            ]
+            ] + quota(of: principal), as: principal
         ).single()
         return try StoreOutput(memory: Memory(row), created: row.get(1))
     }
@@ -73,7 +75,7 @@ package final class MemoryStore: Sendable {
                 change.tags.map { .textArray($0) } ?? .null, .optional(change.metadata?.text),
                 .optional(change.session),
                 .optional(change.source),
-            ]
+            ] + quota(of: principal), as: principal
         ).single()
         guard try row.get(0, as: String?.self) != nil else { throw MemoryError.missing(id) }
         return try Memory(row)
@@ -81,13 +83,19 @@ package final class MemoryStore: Sendable {
 
     /// - Returns: 1, or 0 if there is no such memory.
     package func delete(_ id: Int64, as principal: String) async throws -> Int {
-        try await execute(SQL.delete, [.text(principal), .null, .int64(id)]).single().get(0)
+        try await execute(SQL.delete, [.text(principal), .null, .int64(id)], as: principal).single().get(0)
     }
 
     /// - Returns: the number of deleted memories.
     package func delete(user: String, as principal: String) async throws -> Int {
         try Field.check(["user": user])
-        return try await execute(SQL.delete, [.text(principal), .text(user), .null]).single().get(0)
+        return try await execute(SQL.delete, [.text(principal), .text(user), .null], as: principal).single().get(0)
+    }
+
+    /// The most memories and bytes. Anybody can be a user of your application, so users get less.
+    private func quota(of principal: String) -> [PostgresValue] {
+        let bytes = principal.hasPrefix("user:") ? settings.userBytesMax : settings.principalBytesMax
+        return [.int64(Int64(settings.principalMemoriesMax)), .int64(Int64(bytes))]
     }
 
     // MARK: Reading
@@ -108,14 +116,25 @@ package final class MemoryStore: Sendable {
         let values: [PostgresValue] = [
             .text(principal), .text(filter.user), .int64(after ?? .max), .int32(Int32(limit + 1)),
         ]
-        let memories = try await execute(SQL.list, filter.filterValues + values).map(Memory.init)
+        let memories = try await execute(SQL.list, filter.filterValues + values, as: principal).map(Memory.init)
         return MemoryPage(
             memories: Array(memories.prefix(limit)), next: memories.count > limit ? memories[limit - 1].id : nil)
     }
 
     func read(_ ids: [Int64], withReplacements: Bool = false, as principal: String) async throws -> [Int64: Memory] {
-        let rows = try await execute(SQL.read, [.text(principal), .int64Array(ids), .bool(withReplacements)])
+        let rows = try await execute(SQL.read, [.text(principal), .int64Array(ids), .bool(withReplacements)], as: principal)
         return Dictionary(uniqueKeysWithValues: try rows.map(Memory.init).map { ($0.id, $0) })
+    }
+
+    /// Waits until the principal can use another connection.
+    func withShare<Value>(of principal: String, _ body: () async throws -> Value) async throws -> Value {
+        let slot = try await principals.enter(principal)
+        defer { principals.leave(slot) }
+        return try await body()
+    }
+
+    func execute(_ statement: PostgresStatement, _ values: [PostgresValue], as principal: String) async throws -> PostgresRows {
+        try await withShare(of: principal) { try await execute(statement, values) }
     }
 
     /// Turns the errors of our SQL functions into ``MemoryError``.
@@ -157,7 +176,7 @@ package final class MemoryStore: Sendable {
                 .conflict, "this is the newest model, and searches may use it; if you are sure, add --force")
         }
         guard try await execute(SQL.modelDrop, [.text(name), .int32(dimensions)]).affectedRows > 0 else {
-            throw MemoryError(.notFound, "there is no such model; to see all: gaia memory models")
+            throw MemoryError(.notFound, "there is no such model; to see all: gaia memory model list")
         }
     }
 
@@ -217,12 +236,17 @@ package struct MemoryPage: Encodable, Sendable {
     package let next: Int64?
 }
 
-package struct ModelProgress: Sendable {
+package struct ModelProgress: Sendable, Encodable {
     package let name: String
     package let dimensions: Int
     /// Whether all memories that are older than the model have been embedded.
     package let isReady: Bool
     package let vectors, waiting: Int
+
+    enum CodingKeys: String, CodingKey {
+        case name, dimensions, vectors, waiting
+        case isReady = "ready"
+    }
 }
 
 extension Memory {

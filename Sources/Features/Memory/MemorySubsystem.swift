@@ -59,7 +59,7 @@ package struct MemorySubsystem: Subsystem {
                 throw JobFailure(
                     .transient, code: "memory.model",
                     message: "this worker has no model \(wanted.model) with \(wanted.dimensions) dimensions; "
-                        + "add it to the settings, or remove it with: gaia memory drop-model")
+                        + "add it to the settings, or remove it with: gaia memory model remove")
             }
             vectors = try await embedder.embed(
                 batch: rows.map { try $0.get(1) }, model, timeout: store.settings.batchTimeout, context)
@@ -98,9 +98,9 @@ struct EmbedParameters: JobParameters {
 }
 
 extension JobContext {
-    /// The gateway sets the subject to its client's principal, so a client cannot name another. Other producers are trusted.
+    /// ``MemoryFeature/admit(_:from:)`` keeps a client of HTTP from naming another principal. Other producers are trusted.
     fileprivate var principal: String {
-        guard let subject, ["key:", "user:", "token:"].contains(where: { subject.utf8.starts(with: $0.utf8) }) else {
+        guard let subject, ["user:", "token:"].contains(where: { subject.utf8.starts(with: $0.utf8) }) else {
             return MemoryStore.defaultPrincipal
         }
         return subject

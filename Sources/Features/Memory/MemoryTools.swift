@@ -1,7 +1,7 @@
 import FleetHost
 import FleetModel
 
-/// The tools for memories, as the model sees them. Sessions with the same access token share their memories.
+/// The tools for memories, as the model sees them. Sessions with the same token share their memories.
 struct MemoryTools: Sendable {
     let context: MCPContext
 

@@ -85,7 +85,7 @@ extension MemoryStore {
         }
         if let job, let owner {
             let values: [PostgresValue] = [.text(job.key), .int64(owner), .int64Array(output.memories.map(\.id))]
-            let left = try await execute(SQL.noteJob, values).single().get(0, as: [Int64].self)
+            let left = try await execute(SQL.noteJob, values, as: principal).single().get(0, as: [Int64].self)
             output.memories.removeAll { !left.contains($0.id) }
         }
         count(accesses: output.memories)
@@ -131,7 +131,7 @@ extension MemoryStore {
         let usesText = output.mode != .vector
         async let textRanks = usesText ? byText(search, scope, count, as: principal) : []
         let vectorRanks =
-            if let query { try await byVector(query.vector, query.model, scope, count) } else { [Int64]() }
+            if let query { try await withShare(of: principal) { try await byVector(query.vector, query.model, scope, count) } } else { [Int64]() }
         return (output, Array(Self.fuse([try await textRanks, vectorRanks]).prefix(limit)), scope.owner)
     }
 
@@ -206,7 +206,7 @@ extension MemoryStore {
         let filters = search.filterValues
         let isFiltered = filters.dropLast().contains { $0 != .null }
         let values = filters + [.text(principal), .text(search.user), .bool(isFiltered), .bool(readsIDs)]
-        return try await execute(SQL.scope, values).first.map {
+        return try await execute(SQL.scope, values, as: principal).first.map {
             try SearchScope(
                 owner: $0.get(0), version: $0.get(1), removals: $0.get(2), ids: Set($0.get(3, as: [Int64].self)),
                 isFiltered: isFiltered, hasPgvector: $0.get(4))
@@ -216,10 +216,8 @@ extension MemoryStore {
     private func byText(_ search: SearchParameters, _ scope: SearchScope, _ count: Int, as principal: String)
         async throws -> [Int64]
     {
-        let slot = try await textSearches.enter(principal)
-        defer { textSearches.leave(slot) }
         let values: [PostgresValue] = [.int64(scope.owner), .text(search.query ?? ""), .int32(Int32(count))]
-        return try await execute(SQL.searchText, search.filterValues + values).map { try $0.get(0) }
+        return try await execute(SQL.searchText, search.filterValues + values, as: principal).map { try $0.get(0) }
     }
 
     private func byVector(_ vector: [Double], _ model: Int32, _ scope: SearchScope, _ count: Int) async throws

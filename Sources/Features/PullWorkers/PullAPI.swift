@@ -26,7 +26,7 @@ final class PullAPI: WebPart {
         settings = try context.settings.settings(PullSettings.self)
         worker = try context.settings.settings(WorkerSettings.self)
         claims = WaitingClaims(
-            store: store, affinityWait: settings.affinityWait, limit: configuration.waitsMax, logger: context.logger)
+            store: store, affinityWait: settings.affinityWait, logger: context.logger)
         intake = OfferIntake(
             configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
             logger: context.logger)
@@ -74,14 +74,14 @@ final class PullAPI: WebPart {
     var routes: [RouteGroup] {
         let verbs = PullVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb)", query: verb == .claim ? ["wait"] : [],
+                .post, "{worker}/\(verb)", needs: .scoped("work"), query: verb == .claim ? ["wait"] : [],
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
-        let registration = Route(.post, answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
+        let registration = Route(.post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
-                "/v1/workers", credential: .accessToken, isCrossOrigin: true,
+                "/v1/workers", isCrossOrigin: true,
                 notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs)
         ]
     }
@@ -90,30 +90,32 @@ final class PullAPI: WebPart {
         "use /v1/workers/ID/VERB, with the number from the registration and one of "
         + PullVerb.allCases.map(\.rawValue).joined(separator: ", ")
 
-    /// Gives a route the access token, and turns its errors into the problems of the pull protocol.
-    private static func answering(_ body: @escaping @Sendable (HTTPCall, AccessToken) async throws -> Response)
+    /// Gives a route the credential, which the ledger compares with the worker, and turns its errors into the problems of the pull protocol.
+    private static func answering(_ body: @escaping @Sendable (HTTPCall, PullCredential) async throws -> Response)
         -> @Sendable (HTTPCall) async throws -> Response
     {
         { call in
-            guard let token = call.accessToken else { preconditionFailure("the group requires an access token") }
+            let caller = call.caller
+            let scopes = caller.has(Grant("work", "*")) ? ["*"] : caller.scopes(of: "work")
             do {
-                return try await body(call, token)
+                return try await body(call, PullCredential(principal: caller.principal, scopes: scopes))
             } catch let error as InvalidJSON {
                 throw Problem.badRequest(error.description)
             } catch let error as InvalidJobDocument {
                 throw Problem(PullRefusal(.invalid, error.description))
             } catch let refusal as PullRefusal {
+                if refusal.code == .missingGrant { try caller.require(Grant("work", refusal.description)) }
                 throw Problem(refusal)
             }
         }
     }
 
-    private func perform(_ verb: PullVerb, _ call: HTTPCall, _ token: AccessToken) async throws -> Response {
+    private func perform(_ verb: PullVerb, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
         guard let id = Int64(call.parameter("worker")), id > 0 else { throw Problem(.notFound, Self.pathAdvice) }
         let body = try DocumentFields(
             RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
-        let caller = PullCaller(accessToken: token.id, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: Int32(epoch)))
         switch verb {
         case .renew:
             let (busy, question) = try (body.duration("busy_for_ms"), body.note("question"))
@@ -136,9 +138,9 @@ final class PullAPI: WebPart {
         }
     }
 
-    private func register(_ body: RawJSON, _ token: AccessToken) async throws -> Response {
-        let (profile, lease) = (try PullProfile(body, subsystems: token.subsystems), settings.lease)
-        let (owner, jobs) = try await retryingOnce { try await store.register(profile, with: token, lease: lease) }
+    private func register(_ body: RawJSON, _ credential: PullCredential) async throws -> Response {
+        let (profile, lease) = (try PullProfile(body, credential), settings.lease)
+        let (owner, jobs) = try await retryingOnce { try await store.register(profile, with: credential, lease: lease, workersMax: settings.workersMax) }
         var json = JSONWriter()
         json.beginObject()
         json.member("worker", owner.worker)
@@ -260,11 +262,11 @@ extension Problem {
         let status: HTTPResponse.Status =
             switch refusal.code {
             case .unknownWorker: .notFound
-            case .forbidden: .forbidden
+            case .missingGrant: .forbidden
+            case .tooManyWorkers: .tooManyRequests
             case .invalid: .unprocessableContent
             case .staleEpoch, .staleToken, .nameInUse, .superseded, .wrongMode: .conflict
             }
-        self.init(status, refusal.description)
-        members = [("code", refusal.code.rawValue)]
+        self.init(status, code: refusal.code.rawValue, refusal.description)
     }
 }

@@ -132,17 +132,18 @@ extension DocumentFields {
 extension PullProfile {
     /// Reads the body of a registration.
     ///
-    /// - Parameter subsystems: used if the body names none.
-    init(_ json: RawJSON, subsystems: [String]) throws {
+    /// - Parameter credential: has the subsystems, if the body names none.
+    init(_ json: RawJSON, _ credential: PullCredential) throws {
         let body = try DocumentFields(
             json, of: "a registration",
             known: [
                 "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous",
             ])
+        let name = try body.required("name", body.name)
         try self.init(
-            name: body.required("name", body.name), host: body.required("host", body.name),
-            subsystems: Set(body.names("subsystems") ?? subsystems).sorted())
-        if self.subsystems.isEmpty { throw InvalidJobDocument("'subsystems' is empty; name one, or leave it out") }
+            name: name, host: body.required("host", body.name),
+            subsystems: Set(body.names("subsystems") ?? credential.subsystems(of: name)).sorted())
+        if self.subsystems.isEmpty { throw InvalidJobDocument("'subsystems' is empty, or your grants name none; name one") }
         slots = try body.integer("slots", PullLimit.jobs) ?? slots
         kind = try body.name("kind") ?? kind
         capabilities = try body.names("capabilities") ?? []

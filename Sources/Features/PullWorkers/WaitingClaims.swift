@@ -7,7 +7,7 @@ import Synchronization
 /// Claim requests that wait for a job (long polls).
 ///
 /// If each tried again whenever a job arrives, one job would cost hundreds of statements. Instead one task asks the ledger which
-/// of the waiting workers fit the open offers, and claims only for them.
+/// of the waiting workers fit the open offers, and claims only for them. The web host bounds their number.
 final class WaitingClaims: Sendable {
     private struct Waiter {
         let request: PullRequest
@@ -34,7 +34,6 @@ final class WaitingClaims: Sendable {
 
     private let store: FleetStore
     private let affinityWait: Duration
-    private let limit: Int
     private let logger: Logger
     private let state = Mutex(State())
     /// Notify it when a waiting claim may succeed.
@@ -45,8 +44,8 @@ final class WaitingClaims: Sendable {
     /// The most claims at once.
     private static let claimsMax = 16
 
-    init(store: FleetStore, affinityWait: Duration, limit: Int, logger: Logger) {
-        (self.store, self.affinityWait, self.limit, self.logger) = (store, affinityWait, limit, logger)
+    init(store: FleetStore, affinityWait: Duration, logger: Logger) {
+        (self.store, self.affinityWait, self.logger) = (store, affinityWait, logger)
     }
 
     var count: Int { state.withLock(\.waiters.count) }
@@ -56,7 +55,7 @@ final class WaitingClaims: Sendable {
     /// - Returns: nil if the time is over, the client has disconnected or claimed again, or this process stops.
     func wait(_ request: PullRequest, atMost time: Duration, _ call: HTTPCall) async throws -> PullAnswer? {
         let (answers, continuation) = AsyncThrowingStream.makeStream(of: PullAnswer.self)
-        guard let number = try add(Waiter(request: request, answer: continuation)) else { return nil }
+        guard let number = add(Waiter(request: request, answer: continuation)) else { return nil }
         defer { end(number) }
         call.disconnect.whenHappened { self.end(number) }
         // A job may have arrived since the first try.
@@ -71,16 +70,13 @@ final class WaitingClaims: Sendable {
         }
     }
 
-    private func add(_ waiter: Waiter) throws -> UInt64? {
-        try state.withLock { state in
+    private func add(_ waiter: Waiter) -> UInt64? {
+        state.withLock { state in
             if state.isClosed { return nil }
             let worker = waiter.request.caller.owner.worker
             if let other = state.order.first(where: { $0.worker == worker })?.number {
                 if state.waiters[other]?.request.poll ?? 0 > waiter.request.poll ?? 0 { return nil }
                 state.end(other)
-            }
-            guard state.waiters.count < limit else {
-                throw Problem.unavailable("\(limit) claims are already waiting (http.waits); send this one again later")
             }
             state.last += 1
             state.waiters[state.last] = waiter

@@ -4,11 +4,11 @@ import FleetHost
 import FleetModel
 import FleetStore
 
-/// `gaia lesson create|list|progress|close|open`
+/// `gaia lesson set|list|show|close|open`
 struct LessonCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "lesson", abstract: "Manage lessons, the groups of tasks that sessions work on.",
-        subcommands: [Create.self, List.self, ShowProgress.self, Close.self, Open.self])
+        subcommands: [SetLesson.self, List.self, Show.self, Close.self, Open.self])
 
     /// The most tasks to print.
     private static let pageSize = 100
@@ -29,9 +29,9 @@ struct LessonCommand: AsyncParsableCommand {
             })
     }
 
-    struct Create: AsyncParsableCommand {
+    struct SetLesson: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Create a lesson, or change its title. A closed lesson stays closed.",
+            commandName: "set", abstract: "Create a lesson, or change its title. A closed lesson stays closed.",
             discussion: "A task can also name a lesson that you have not created.")
 
         @OptionGroup var settings: SettingsOptions
@@ -87,9 +87,8 @@ struct LessonCommand: AsyncParsableCommand {
         }
     }
 
-    struct ShowProgress: AsyncParsableCommand {
+    struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "progress",
             abstract: "Show a lesson's progress and its first \(pageSize) unfinished tasks.",
             discussion:
                 "A task is stuck if it cannot go on without a person, for example because no session can take it.")

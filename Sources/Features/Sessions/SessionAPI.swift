@@ -13,18 +13,15 @@ struct SessionAPI: WebPart {
     var openAPI: String? { EmbeddedText.openapi_json }
 
     var routes: [RouteGroup] {
-        [
-            RouteGroup(
-                "/v1/sessions", credential: .accessToken, isCrossOrigin: true, [Route(.get) { try await list($0) }])
-        ]
-    }
-
-    private func list(_ call: HTTPCall) async throws -> Response {
-        guard call.accessToken?.subsystems.contains(SessionTask.type.subsystem) == true else {
-            throw Problem(
-                PullRefusal(.forbidden, "only an access token for the subsystem session can list the sessions"))
+        let list = Route(.get, needs: .scoped("work")) { call in
+            // A grant for one name is enough.
+            let subsystem = SessionTask.type.subsystem
+            if !call.caller.scopes(of: "work").contains(where: { $0.hasPrefix("\(subsystem)@") }) {
+                try call.caller.require(Grant("work", subsystem))
+            }
+            let sessions = try await retryingOnce { try await store.sessions(onlyTasks: true) }
+            return .json(.ok, Array(try JSONEncoder().encode(["sessions": sessions])))
         }
-        let sessions = try await retryingOnce { try await store.sessions(onlyTasks: true) }
-        return .json(.ok, Array(try JSONEncoder().encode(["sessions": sessions])))
+        return [RouteGroup("/v1/sessions", isCrossOrigin: true, [list])]
     }
 }

@@ -14,7 +14,7 @@ package struct UsabilityFeature: Feature {
     package let settings: [any SettingGroup.Type] = [UsabilitySettings.self]
     package let subsystems = [
         SubsystemFactory(name: "usability") {
-            UsabilitySubsystem(try $0.settings.settings(UsabilitySettings.self), metrics: $0.metrics, pool: $0.pool)
+            UsabilitySubsystem(try $0.settings.settings(UsabilitySettings.self), metrics: $0.metrics, pool: $0.newPool())
         }
     ]
     package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]

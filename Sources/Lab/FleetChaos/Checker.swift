@@ -394,8 +394,8 @@ struct Checker: Sendable {
 
     private func goodJobs() -> [Finding] {
         let wrong = evidence.deadLetters.filter { message in
-            // Dead-lettering the second job with the same key is correct.
-            !(message.reason == "conflict" && byKey[message.key]?.hasConflict == true)
+            // Dead-lettering the second job with the same key is correct. While gaia.dead elects a leader, the broker does it.
+            !(["conflict", "rejected"].contains(message.reason) && byKey[message.key]?.hasConflict == true)
                 && !(message.reason == "poison" && isTakenForPoison(message.key))
                 && byKey[message.key]?.kind != .flawed
         }

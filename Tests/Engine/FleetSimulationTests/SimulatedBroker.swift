@@ -146,6 +146,10 @@ final class SimulatedBroker {
         settle(tags, by: process) { [self] in giveBack($0) }
     }
 
+    func deadLetter(_ tags: [AMQPDeliveryTag], by process: Process) {
+        settle(tags, by: process) { [self] in take(.deadLetter($0), from: process) }
+    }
+
     private func settle(_ tags: [AMQPDeliveryTag], by process: Process, _ body: @escaping (JobDelivery) -> Void) {
         if tags.isEmpty { return }
         world.after(world.brokerLatency(), nil) { [self] in

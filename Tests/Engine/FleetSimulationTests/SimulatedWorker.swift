@@ -116,7 +116,7 @@ final class SimulatedWorker: Process {
             if world.mutants.contains(.keepsDeliveries), !isDraining { break }
             world.note(.givenBack, self, number: Int64(tags.count))
             world.broker.requeue(tags, by: self)
-        case .deadLetter: preconditionFailure("the simulation has no messages that are too large")
+        case .deadLetter(let tags): world.broker.deadLetter(tags, by: self)
         case .consume(_, let slots):
             isConsuming = slots > 0
             world.note(.consuming, self, number: Int64(slots))
@@ -250,7 +250,12 @@ final class SimulatedWorker: Process {
         }
         world.broker.publish(messages, by: self) { [self] confirmed in
             for case .result(let key, _, _) in messages where reach(.published, key) { return }
-            let outcomes = confirmed.map { $0 ? AMQPPublishOutcome.confirmed : .unknown(reason: "lost") }
+            let outcomes = zip(messages, confirmed).map { message, isConfirmed -> AMQPPublishOutcome in
+                if isConfirmed { return .confirmed }
+                // As if gaia.dead were full.
+                if case .deadLetter(let delivery) = message, delivery.key.isMultiple(of: 2) { return .refused }
+                return .unknown(reason: "lost")
+            }
             feed(.published(batch, lane, outcomes, isOpen: generation != nil))
         }
     }

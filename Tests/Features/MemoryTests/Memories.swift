@@ -27,7 +27,7 @@ struct Memories: Sendable {
     let server: EmbeddingServer
     let store: MemoryStore
 
-    static let principal = "key:tutor"
+    static let principal = "token:tutor:0"
 
     static func use(
         _ database: Database = .plain, _ configure: (inout MemorySettings) -> Void = { _ in },

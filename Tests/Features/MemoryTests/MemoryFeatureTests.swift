@@ -31,11 +31,9 @@ struct MemoryFeatureTests {
     func privatePayloads() async throws {
         let settings = ["GAIA_FEATURES_OFF": "memory", "GAIA_PAGES_TIMEOUT_MS": "120000"]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
-            let (store, secret) = (web.fleet.store, AccessSecret.random())
+            let (store, secret) = (web.fleet.store, try await web.addToken("bo", ["view"]))
             try await store.pool.script(
                 #"select gaia.enqueue_known('memory.store.v1', '{"text": "afraid of spiders"}', 'k', '1 hour')"#)
-            _ = try await store.addAccessToken(
-                "bo", hash: AccessSecret.hash(secret), subsystems: ["session"], role: .viewer)
             let anybody = FormClient(http: web.http, site: web.url)
             for (token, isShown) in [(HTTPFleet.token, true), (secret, false)] {
                 let client = try await anybody.signedIn(token)
@@ -53,13 +51,6 @@ struct MemoryFeatureTests {
     func sessions() async throws {
         try await PullFleet.use(settings: ["GAIA_PULL_LEASE_MS": "600000"]) {
             try await run("mcp-scenario.py", in: "SessionsTests/Resources/mcp-client.py", $0.environment)
-        }
-    }
-
-    @Test("The gateway serves each client's own memories")
-    func gateway() async throws {
-        try await Isolated.use {
-            try await run("gateway-scenario.py", in: "GatewayTests/Resources/gateway-clients.py", $0.environment)
         }
     }
 

@@ -13,6 +13,8 @@ struct MemoryTests {
         let web: HTTPFleet
         let server: EmbeddingServer
         let settings: [String: String]
+        /// Of the token `tutor`.
+        let secret, principal: String
 
         static func use(servers: Int = 1, _ body: (Client) async throws -> Void) async throws {
             try await EmbeddingServer.use { server, url in
@@ -20,21 +22,24 @@ struct MemoryTests {
                     "GAIA_MEMORY_URL": url, "GAIA_MEMORY_MODEL": "small", "GAIA_MEMORY_QUERY_MS": "60000",
                     "GAIA_MEMORY_DIMENSIONS": "\(EmbeddingServer.dimensions)", "GAIA_LOG_LEVEL": "debug",
                 ]
-                try await HTTPFleet.use(servers: servers, workers: 0, settings: settings) {
-                    try await body(Client(web: $0, server: server, settings: settings))
+                try await HTTPFleet.use(servers: servers, workers: 0, settings: settings) { web in
+                    let secret = try await web.addToken("tutor", ["memory", "enqueue:memory"])
+                    let statement = PostgresStatement(name: "principal", sql: "select principal from gaia.token where name = 'tutor'")
+                    let principal: String = try await web.fleet.store.pool.execute(statement).single().get(0)
+                    try await body(Client(web: web, server: server, settings: settings, secret: secret, principal: principal))
                 }
             }
         }
 
         @discardableResult
         func callAsFunction(
-            _ method: String, _ path: String, _ body: String? = nil, as principal: String? = nil, at server: Int = 0
+            _ method: String, _ path: String, _ body: String? = nil, as other: String? = nil, at server: Int = 0
         )
             async throws -> HTTPAnswer
         {
             try await web.http.send(
                 method, "\(web.servers[server].url)/memories\(path)", body: body,
-                headers: principal.map { [("X-Gaia-Principal", $0)] } ?? [])
+                authorization: "Bearer \(other ?? secret)", headers: [("X-Gaia-Principal", principal)])
         }
 
         func add(_ content: String, _ more: String = "") async throws -> Int {
@@ -57,7 +62,7 @@ struct MemoryTests {
             let correlation = UUID().uuidString
             let job = Job(
                 type: try JobType(validating: "memory.\(verb).v1"), key: key, payload: Array(payload.utf8),
-                replyTo: web.fleet.mailbox.replyQueue, correlationID: correlation, subject: subject)
+                replyTo: web.fleet.mailbox.replyQueue, correlationID: correlation, subject: subject ?? principal)
             try await web.fleet.enqueue([job])
             @Sendable func reply(_ contents: Mailbox.Contents) -> ReceivedMessage? {
                 contents.replies.first { $0.delivery.properties.correlationID == correlation }
@@ -89,14 +94,15 @@ struct MemoryTests {
                 #expect(try await client("GET", "?user=ada&\(filter)").ids == ids, "\(filter)")
             }
 
+            let eve = try await client.web.addToken("eve", ["memory"])
             for (method, body) in [("GET", nil), ("PATCH", #"{"content": "x"}"#)] {
-                #expect(try await client(method, "/\(cat)", body, as: "key:eve").isProblem(404))
+                #expect(try await client(method, "/\(cat)", body, as: eve).isProblem(404))
             }
             for path in ["/\(cat)", "?user=ada"] {
-                #expect(try await client("DELETE", path, as: "key:eve").json["deleted"]?.int == 0)
+                #expect(try await client("DELETE", path, as: eve).json["deleted"]?.int == 0)
             }
             for path in ["?user=ada", "/context?user=ada&about=cat"] {
-                #expect(try await client("GET", path, as: "key:eve").ids == [])
+                #expect(try await client("GET", path, as: eve).ids == [])
             }
 
             #expect(
@@ -107,10 +113,71 @@ struct MemoryTests {
             try await eventually("the access count") {
                 try await client("GET", "?user=ada&tags=pet").json["memories"]?[0]?["accesses"]?.int == 1
             }
-            #expect(try await client.gaia("memory", "search", "ada", "dog").contains("Has a dog"))
-            #expect(try await client.gaia("memory", "delete", "bo", "--id", "\(cat)").contains("another user"))
+            #expect(try await client.gaia("memory", "search", "ada", "dog", "--principal", "token:tutor").contains("Has a dog"))
+            #expect(try await client.gaia("memory", "remove", "bo", "\(cat)", "--principal", "token:tutor").contains("another user"))
             #expect(try await client("DELETE", "?user=ada").json["deleted"]?.int == 2)
             #expect(try await client("GET", "/\(tea)").isProblem(404))
+        }
+    }
+
+    @Test("A user acts only as that user, a job only as its caller, and a new token inherits nothing")
+    func principals() async throws {
+        try await Client.use { client in
+            let (web, grants) = (client.web, ["memory", "enqueue:memory"])
+            let (ada, body) = (try web.jwt("ada", grants), #"{"user": "ada", "content": "Likes tea"}"#)
+            let (bo, cat) = (try web.jwt("bo", grants), try await client.add("Has a cat"))
+            #expect(try await client("POST", "", body, as: ada).status == 201)
+            #expect(try await client("GET", "/\(cat)", as: ada).isProblem(404))
+            for (method, path, body) in [
+                ("POST", "", body), ("POST", "/search", #"{"user": "ada", "query": "tea"}"#), ("GET", "?user=ada", nil),
+                ("GET", "/context?user=ada", nil), ("DELETE", "?user=ada", nil),
+            ] {
+                #expect(try await client(method, path, body, as: bo).isProblem(403, "must be bo"), "\(method) \(path)")
+            }
+
+            let admin = HTTPFleet.token
+            let (store, embed) = (#""memory.store.v1", "payload": \#(body)"#, #""memory.embed.v1", "payload": {"model": "m", "dimensions": 1}"#)
+            let jobs: [(secret: String, job: String, subject: String?, isAccepted: Bool)] = [
+                (client.secret, store, "user:ada", false), (client.secret, store, nil, false),
+                (try web.jwt(client.principal, grants), store, nil, false), (admin, embed, nil, false),
+                (client.secret, store, client.principal, true), (admin, store, "user:ada", true),
+            ]
+            for (number, (secret, job, subject, isAccepted)) in jobs.enumerated() {
+                let more = subject.map { #", "subject": "\#($0)""# } ?? ""
+                let answer = try await web.http.send(
+                    "POST", web.url + "/v1/jobs", body: #"{"key": "k\#(number)", "type": \#(job)\#(more)}"#,
+                    authorization: "Bearer \(secret)")
+                #expect(answer.status / 100 == (isAccepted ? 2 : 4), "\(number): \(answer)")
+            }
+
+            _ = try await client.gaia("token", "remove", "tutor")
+            #expect(try await client("GET", "?user=ada", as: web.addToken("tutor", ["memory"])).ids == [])
+        }
+    }
+
+    @Test("Searches that take all connections of their subsystem do not delay another subsystem")
+    func slowSearches() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                _ = try await programs.serve("worker", "worker", ["GAIA_WORKER_SUBSYSTEMS": "memory,usability"])
+                try await fleet.store.pool.withConnection { session in
+                    try await session.script("begin; lock table gaia.memory_user")
+                    let query = Array(#"{"user": "ada", "query": "cat"}"#.utf8)
+                    try await fleet.enqueue(
+                        (1...4).map { Job(type: "memory.search.v1", key: "s\($0)", payload: query, subject: "user:\($0)") })
+                    let waiters = PostgresStatement(
+                        name: "waiters",
+                        sql: """
+                            select from pg_locks where not granted and relation = 'gaia.memory_user'::regclass
+                            and database = (select oid from pg_database where datname = current_database())
+                            """)
+                    try await eventually("two searches to wait") { try await session.execute(waiters).count == 2 }
+                    let rating = #"{"app": "maths", "class": "7b", "learner": "u17", "lesson": "fractions", "rating": 2}"#
+                    try await fleet.enqueue([Job(type: "usability.rate.v1", key: "other", payload: Array(rating.utf8))])
+                    #expect(try await fleet.mailbox.result(of: "other").outcome == "succeeded")
+                    try await session.script("rollback")
+                }
+            }
         }
     }
 
@@ -154,7 +221,7 @@ struct MemoryTests {
             let id = try await eventually("the vector") { try await client.find("kitten", at: 1).first }
             let query = #"{"user": "ada", "query": "kitten"}"#
             #expect(try await client.job("search", "search", query).contains("Zanzibar"))
-            #expect(try await !client.job("search", "other", query, subject: "key:eve").contains("Zanzibar"))
+            #expect(try await !client.job("search", "other", query, subject: "user:eve").contains("Zanzibar"))
 
             #expect(try await client("DELETE", ofUser ? "?user=ada" : "/\(id)").json["deleted"]?.int == 1)
 

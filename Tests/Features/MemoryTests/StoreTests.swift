@@ -25,6 +25,51 @@ struct MemoryStoreTests {
         }
     }
 
+    @Test("A principal cannot go over its quota with requests that arrive at once, and deleting makes room")
+    func quota() async throws {
+        try await Memories.use(.plain, { ($0.principalMemoriesMax, $0.userBytesMax) = (5, 2_000) }) { memories in
+            let store = memories.store
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                for number in 0..<20 {
+                    group.addTask {
+                        do { try await memories.add("cat", user: "u\(number)") } catch let error as MemoryError where error.kind == .full {}
+                    }
+                }
+                try await group.waitForAll()
+            }
+            let ids: [Int64] = try await memories.column("select id from gaia.memory")
+            try #require(ids.count == 5)
+            _ = try await store.delete(ids[0], as: Memories.principal)
+            try await memories.add("dog")
+
+            let long = String(repeating: "x", count: 1_000)
+            let id = try await store.store(.init(user: "bo", content: "short"), as: "user:bo").memory.id
+            #expect(await Self.refusal { try await store.store(.init(user: "bo", content: long), as: "user:bo") } == .full)
+            #expect(await Self.refusal { try await store.change(id, .init(content: long), as: "user:bo") } == .full)
+            _ = try await store.delete(user: "bo", as: "user:bo")
+            #expect(try await memories.column("select principal from gaia.memory_usage") == [Memories.principal])
+        }
+    }
+
+    @Test("A principal whose statements are slow leaves connections for another")
+    func slowPrincipal() async throws {
+        try await Memories.use { memories in
+            try await memories.add("cat")
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                try await memories.pool.withConnection { session in
+                    try await session.script("begin; select from gaia.memory_user for update")
+                    for number in 0..<20 { group.addTask { try await memories.add("note \(number)") } }
+                    let waiting =
+                        "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+                    try await eventually("its statements to wait") { try await memories.column(waiting) == [2] }
+                    #expect(try await memories.store.store(.init(user: "bo", content: "dog"), as: "user:bo").created)
+                    try await session.script("rollback")
+                }
+                try await group.waitForAll()
+            }
+        }
+    }
+
     @Test("A replaced memory stays with its end, and cannot be replaced twice or by another user")
     func replacing() async throws {
         try await Memories.use { memories in
@@ -101,6 +146,7 @@ struct MemoryStoreTests {
                 """
                 select count(*) from gaia.memory union all select count(*) from gaia.memory_vector
                 union all select coalesce(sum(memories), 0) from gaia.memory_user
+                union all select coalesce(sum(memories), 0)::int8 from gaia.memory_usage
                 """)
             #expect(Set(counts).count == 1, "\(counts)")
         }

@@ -28,7 +28,27 @@ struct PullClaimTests {
         }
     }
 
-    @Test("A write with a wrong token, worker, epoch or access token changes nothing")
+    @Test("A principal has a bounded number of workers, live or gone, and another principal can still register")
+    func workersOfPrincipal() async throws {
+        try await PullLedger.with { pull in
+            let (store, other) = (pull.store, PullCredential(principal: "user:bo", scopes: ["*"]))
+            @Sendable func register(_ name: String, _ credential: PullCredential) async throws -> PullCaller {
+                let profile = PullProfile(name: name, host: "here", subsystems: ["session"])
+                return PullCaller(
+                    credential, owner: try await store.register(profile, with: credential, lease: noTimeLimit, workersMax: 1).owner)
+            }
+            let refused = try await withThrowingTaskGroup(of: PullRefusal.Code?.self) { group in
+                for number in 1...4 { group.addTask { try await refusal { try await register("w\(number)", pull.token) } } }
+                return try await group.reduce(0) { $0 + ($1 == .tooManyWorkers ? 1 : 0) }
+            }
+            #expect(refused == 3)
+            for _ in 1...15 { try await store.leave(register("short", other)) }
+            let rows: Int = try await pull.value("select count(*) from gaia.worker where name = 'short'")
+            #expect(rows == 11)
+        }
+    }
+
+    @Test("A write with a wrong token, worker, epoch or principal changes nothing")
     func stale() async throws {
         try await PullLedger.with { pull in
             let (me, other) = (try await pull.session("a"), try await pull.session("b"))
@@ -41,11 +61,13 @@ struct PullClaimTests {
                 #expect(try await pull.settle(claim, by: caller) == nil)
                 #expect(try await pull.store.extend([(claim, 1, "x")], by: caller).head() == nil)
             }
-            let later = PullCaller(accessToken: me.accessToken, owner: WorkerEpoch(worker: me.owner.worker, epoch: 2))
-            let thief = PullCaller(accessToken: me.accessToken + 1, owner: me.owner)
+            let later = PullCaller(me.credential, owner: WorkerEpoch(worker: me.owner.worker, epoch: 2))
+            let thief = PullCaller(PullCredential(principal: "token:t:1", scopes: ["*"]), owner: me.owner)
             #expect(try await pull.settle(claim, by: later) == nil)
             #expect(try await refusal { try await pull.settle(claim, by: thief) } == .unknownWorker)
-            for (caller, code) in [(later, PullRefusal.Code.staleEpoch), (thief, .unknownWorker)] {
+            let narrowed = PullCaller(PullCredential(principal: me.credential.principal, scopes: ["session@b"]), owner: me.owner)
+            #expect(try await refusal { try await pull.settle(claim, by: narrowed) } == .missingGrant)
+            for (caller, code) in [(later, PullRefusal.Code.staleEpoch), (thief, .unknownWorker), (narrowed, .missingGrant)] {
                 let codes = try await [
                     refusal { try await pull.claim(caller) }, refusal { try await pull.store.leave(caller) },
                     refusal { try await pull.store.renew(caller, lease: .seconds(9), question: "?") },

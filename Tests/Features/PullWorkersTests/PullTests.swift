@@ -149,13 +149,13 @@ struct PullTests {
             try await change("update gaia.pull_claim set limit_ms = 1")
             let again = try await second.claim()
             #expect(again["notes"]?.text() == #"[{"note":"the lexer is done","session":"first"}]"#)
-            #expect(try await first.send("complete", job: task).json["code"]?.string == "stale-token")
+            #expect(try await first.send("complete", job: task).json["code"]?.string == "stale_token")
 
             try await change(
                 "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = 'second'")
             let last = try await first.claim()
             #expect(last["attempt"]?.int == 2 && last["token"]?.int == 3)
-            #expect(try await second.send("complete", job: again).json["code"]?.string == "stale-epoch")
+            #expect(try await second.send("complete", job: again).json["code"]?.string == "stale_epoch")
         }
     }
 
@@ -192,7 +192,7 @@ struct PullTests {
             #expect(try await worker.send("complete", job: job).status == 200)
             for key in ["pulled", "offered"] { #expect(try await fleet.mailbox.reply(key).outcome == "succeeded") }
             #expect(recorder.runs.count == 1)
-            #expect(try await pull.post("", #"{"name": "n", "host": "h"}"#).json["code"]?.string == "wrong-mode")
+            #expect(try await pull.post("", #"{"name": "n", "host": "h"}"#).json["code"]?.string == "wrong_mode")
             #expect(try await pull.gaia("subsystem", "set", "demo", "--pull", status: 65).contains(member.name))
 
             try await member.stop()
@@ -211,7 +211,7 @@ struct PullTests {
             let (me, job) = ("/\(worker.id)", #"{"epoch": 1, "jobs": [{"id": "demo/k", "token": 1"#)
             let cases: [(path: String, body: String, status: Int, words: String)] = [
                 ("", #"{"name": "w", "host": "there"}"#, 409, "on the host 'here'"),
-                ("", #"{"name": "x", "host": "h", "subsystems": ["api"]}"#, 403, "gaia token add"),
+                ("", #"{"name": "x", "host": "h", "subsystems": ["api"]}"#, 403, "work:api"),
                 ("", #"{"name": "x", "host": "h", "zone": "Mars"}"#, 422, "no time zone"),
                 ("", #"{"name": "x\u0000", "host": "h"}"#, 422, "control characters"),
                 ("", #"{"name": "x", "host": "h", "lessons": "l"}"#, 422, "'lessons' is not a member"),
@@ -277,29 +277,43 @@ struct PullTests {
         }
     }
 
-    @Test("An access token is stored as a hash, allows only its subsystems and name, and can be removed")
-    func accessTokens() async throws {
+    @Test("A grant allows only its subsystem and name, and a worker belongs to its principal")
+    func grants() async throws {
         try await PullFleet.use { all in
-            let printed = try await all.gaia("token", "add", "one", "--subsystem", "demo", "--worker", "w")
-            let pull = PullFleet(web: all.web, secret: String(printed.dropLast()))
+            let web = all.web
             func status(_ path: String, _ secret: String) async throws -> Int {
-                try await pull.web.http.send("GET", pull.web.url + path, authorization: "Bearer \(secret)").status
+                try await web.http.send("GET", web.url + path, authorization: "Bearer \(secret)").status
             }
-            #expect(try await pull.web.count("access_token t where t::text ~ '\(pull.secret.suffix(16))'") == 0)
-            #expect(try await pull.post("", #"{"name": "x", "host": "h"}"#).isProblem(403, "'w'"))
-            let statuses = try await [
-                status("/v1/sessions", all.secret), status("/v1/sessions", pull.secret),
-                status("/v1/sessions", HTTPFleet.token),
-                status("/v1/schedules", all.secret),
-            ]
-            #expect(statuses == [200, 403, 401, 401])
+            let pull = PullFleet(web: web, secret: try await web.addToken("one", ["work:demo@w"]))
+            #expect(try await pull.post("", #"{"name": "x", "host": "h"}"#).json["grant"]?.string == "work:demo@x")
+            #expect(try await [status("/v1/sessions", all.secret), status("/v1/sessions", pull.secret)] == [200, 403])
+            let followUp = try await web.http.send(
+                "POST", web.url + "/v1/jobs", body: #"{"type": "demo.greet.v1", "key": "k", "payload": {}}"#,
+                authorization: "Bearer \(pull.secret)")
+            #expect(followUp.isProblem(403), "\(followUp)")
             let worker = try await pull.register("w")
-            #expect(try await all.post("/\(worker.id)/leave", #"{"epoch": 1}"#).isProblem(404))
+            let (renew, body) = ("/\(worker.id)/renew", #"{"epoch": 1}"#)
+            #expect(try await all.post(renew, body).isProblem(404))
+
+            let printed = try await all.gaia("token", "rotate", "one", "--keep", "1h")
+            let secret = try #require(printed.split(separator: "\n").first { $0.hasPrefix("gaia_") })
+            #expect(try await PullFleet(web: web, secret: String(secret)).post(renew, body).status == 200)
+
+            async let waiting = worker.send("claim?wait=60", #", "request": "r""#)
+            try await eventually("the claim to wait") { try await web.count("pull_worker where poll > 0") == 1 }
             try await all.gaia("token", "remove", "one")
+            #expect(try await waiting.isProblem(401))
             let refused = try await worker.send("renew")
             #expect(refused.isProblem(401) && refused.header("Access-Control-Allow-Origin") == "*")
-            let preflight = try await pull.web.http.send(
-                "OPTIONS", pull.web.url + "/v1/workers", authorization: nil,
+            let heir = PullFleet(web: web, secret: try await web.addToken("one", ["work:demo@w"]))
+            #expect(try await heir.post(renew, body).isProblem(404))
+            #expect(try await heir.post("", #"{"name": "w", "host": "here"}"#).isProblem(409, "another token"))
+
+            let user = try await PullFleet(web: web, secret: try web.jwt("ada", ["work:demo"])).register("ada")
+            try await all.enqueue("k")
+            #expect(try await user.send("complete", job: user.claim()).status == 200)
+            let preflight = try await web.http.send(
+                "OPTIONS", web.url + "/v1/workers", authorization: nil,
                 headers: [("Access-Control-Request-Method", "POST")])
             #expect(preflight.status == 204)
         }
@@ -309,7 +323,7 @@ struct PullTests {
     func commands() async throws {
         try await PullFleet.use { pull in
             let session = try await pull.register("ada", #", "lesson": "l", "slots": 2"#)
-            try await pull.gaia("lesson", "create", "l", "--title", "Parsers")
+            try await pull.gaia("lesson", "set", "l", "--title", "Parsers")
             for key in ["a", "b", "c"] { try await pull.enqueue(SessionTask(title: "Task", lesson: "l"), key: key) }
             try await eventually("the offers") { try await pull.web.count("offer") == 3 }
             try await session.send("complete", job: session.claim())
@@ -321,7 +335,7 @@ struct PullTests {
                 #expect(
                     try await session.send("claim", #", "request": "r""#).text == #"{"status":"\#(status)","jobs":[]}"#)
             }
-            let lesson = try JSONValue(Array(await pull.gaia("lesson", "progress", "l", "--json").utf8))["lesson"]
+            let lesson = try JSONValue(Array(await pull.gaia("lesson", "show", "l", "--json").utf8))["lesson"]
             #expect(["done", "running", "waiting", "stuck"].map { lesson?[$0]?.int } == [1, 0, 1, 1])
             #expect(try await pull.gaia("session", "list").contains("ada asks: Tabs?"))
             try await pull.gaia("session", "answer", "ada", "Spaces")
@@ -331,7 +345,7 @@ struct PullTests {
             #expect(renewal["answer"]?.string == "Spaces" && renewal["status"]?.string == "draining")
 
             #expect(try await pull.gaia("lesson", "close", "l", "--cancel").contains("2 tasks were cancelled"))
-            #expect(try await pull.gaia("lesson", "create", "l", "--title", "Parsers").contains("stays closed"))
+            #expect(try await pull.gaia("lesson", "set", "l", "--title", "Parsers").contains("stays closed"))
             try await session.send("release", job: task)
             try await pull.enqueue(SessionTask(title: "Late", lesson: "l"), key: "d")
             #expect(try await pull.fleet.mailbox.reply("d").errorCode == "lesson.closed")

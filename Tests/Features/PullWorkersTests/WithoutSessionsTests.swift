@@ -20,8 +20,7 @@ struct WithoutSessionsTests {
                 WorkerRegistration(
                     name: "web", host: "here", processID: 1, subsystems: ["test"], slots: 1, mode: .intake),
                 lease: .seconds(3_600))
-            _ = try await store.addAccessToken("t", hash: "h", subsystems: ["test"])
-            let token = try #require(try await store.accessToken(hash: "h"))
+            let token = PullCredential(principal: "token:t:0", scopes: ["test"])
             let pull = PullLedger(
                 ledger: ledger, intake: intake, term: try await store.beginTerm(name: "d"), token: token)
 

@@ -36,7 +36,7 @@ struct WorkerExampleTests {
             for _ in 1...2 {
                 let run = try await Program.run(
                     "\(folder)/lesson.py", [],
-                    environment: pull.environment.merging(["GAIA_HTTP_TOKEN": HTTPFleet.token]) { $1 })
+                    environment: pull.environment.merging(["GAIA_TOKEN": HTTPFleet.token]) { $1 })
                 #expect(run.status.isSuccess && run.output.ranges(of: " finishes ").count == 10, "\(run.output)")
             }
             #expect(try await pull.store.lessons().map(\.done) == [10, 10])

@@ -137,9 +137,11 @@ private struct Bench {
         if command.hasPrefix("gaia job resolve") || command.hasPrefix("gaia job republish") {
             return status == .exited(65)
         }
-        if command.hasPrefix("gaia lock release") || command.contains(" drop-") {
+        if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory model remove") {
             return status == .exited(66)
         }
+        // Only the first role finds this memory.
+        if command.hasPrefix("gaia memory remove") { return [.exited(0), .exited(66)].contains(status) }
         if command.hasPrefix("gaia session"), command.contains("NAME") { return status == .exited(66) }
         // This deployment has errors, because the fleet runs as a superuser.
         if command == "gaia doctor" { return [.exited(0), .exited(1)].contains(status) }

@@ -6,14 +6,14 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-/// A ledger with an intake, a leader and an access token, for tests of pull workers.
+/// A ledger with an intake, a leader and a credential, for tests of pull workers.
 package struct PullLedger: Sendable {
     package let ledger: Ledger
     package let intake: WorkerEpoch
     package let term: Int64
-    package let token: AccessToken
+    package let token: PullCredential
 
-    package init(ledger: Ledger, intake: WorkerEpoch, term: Int64, token: AccessToken) {
+    package init(ledger: Ledger, intake: WorkerEpoch, term: Int64, token: PullCredential) {
         (self.ledger, self.intake, self.term, self.token) = (ledger, intake, term, token)
     }
 
@@ -29,8 +29,7 @@ package struct PullLedger: Sendable {
                 WorkerRegistration(
                     name: "web", host: "here", processID: 1, subsystems: ["session"], slots: 1, mode: .intake),
                 lease: .seconds(3_600))
-            _ = try await store.addAccessToken("t", hash: "h", subsystems: ["session", "test"])
-            let token = try #require(try await store.accessToken(hash: "h"))
+            let token = PullCredential(principal: "token:t:0", scopes: ["session", "test"])
             try await body(
                 PullLedger(ledger: ledger, intake: intake, term: try await store.beginTerm(name: "d"), token: token))
         }
@@ -53,7 +52,7 @@ package struct PullLedger: Sendable {
         profile.slots = 100
         configure(&profile)
         return PullCaller(
-            accessToken: token.id, owner: try await store.register(profile, with: token, lease: noTimeLimit).owner)
+            token, owner: try await store.register(profile, with: token, lease: noTimeLimit).owner)
     }
 
     package func claim(_ caller: PullCaller, atMost count: Int = 100, request: String? = nil) async throws -> [ClaimID]

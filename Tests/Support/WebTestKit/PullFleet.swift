@@ -8,7 +8,7 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-/// `gaia web` processes and a dispatcher, with an access token for the pull subsystems `session` and `demo`.
+/// `gaia web` processes and a dispatcher, with a token for the pull subsystems `session` and `demo`, and for memories.
 package struct PullFleet: Sendable {
     package let web: HTTPFleet
     package let secret: String
@@ -26,9 +26,7 @@ package struct PullFleet: Sendable {
         // Most tests send no heartbeats.
         let settings = ["GAIA_PULL_LEASE_MS": "600000"].merging(settings) { $1 }
         try await HTTPFleet.use(servers: servers, workers: 0, pulled: ["demo"], settings: settings) { web in
-            let secret = AccessSecret.random()
-            _ = try await web.fleet.store.addAccessToken(
-                "test", hash: AccessSecret.hash(secret), subsystems: ["demo", "session"])
+            let secret = try await web.addToken("workers", ["work:demo", "work:session", "memory"])
             try await body(PullFleet(web: web, secret: secret))
         }
     }

@@ -15,7 +15,7 @@ package struct Publication: Sendable {
     package var acknowledge: AMQPDeliveryTag?
     /// Whether the required message is the delivery itself, which is moved to `gaia.dead` or `gaia.parked`.
     package var isDeadLetter = false
-    /// Whether a required message can never be sent, for example because it is too large. It is not tried again.
+    /// Whether a required message is not tried again: it is too large, or `gaia.dead` has refused it.
     package var isFlawed = false
     /// The repeats that this publication answers.
     package var waiters: [Waiter] = []
@@ -43,9 +43,14 @@ package struct Publication: Sendable {
         var (wasRefused, keep) = (false, [Bool]())
         for (index, outcome) in outcomes.enumerated() {
             let isRequired = index < required.count
+            let isForDeadQueue = isRequired && required[index].exchange == FleetBroker.deadExchange
             let stays = isRequired || !isHopeless(bestEffort[index - required.count])
             switch outcome {
             case .confirmed: keep.append(false)
+            // Dead letters that wait for room would fill the prefetch window. The broker can keep them without a worker.
+            case .returned where isForDeadQueue, .refused where isForDeadQueue:
+                isFlawed = true
+                keep.append(false)
             case .returned, .refused:
                 wasRefused = true
                 keep.append(stays)
@@ -106,7 +111,7 @@ package struct Publishing: Sendable {
     ///   - outcomes: one for each message of the batch, in order.
     ///   - isOpen: ``AMQPPublisher/isOpen``
     /// - Returns: the publications that are done, and deliveries that only the broker can move to `gaia.dead`, because they are
-    ///   too large to be published again.
+    ///   too large to be published again, or because that queue is full.
     mutating func published(
         _ batch: [Publication], _ lane: Lane, _ outcomes: [AMQPPublishOutcome], isOpen: Bool,
         at now: ContinuousClock.Instant, using random: inout some RandomNumberGenerator

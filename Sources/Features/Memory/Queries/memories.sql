@@ -2,12 +2,12 @@
 
 -- name: add
 -- $1 principal, $2 user, $3 type, $4 content, $5 language, $6 tags, $7 metadata, $8 session, $9 source, $10 the memory that it
--- replaces or null, $11 the most memories of a user, $12 the key of the job or null
-select document, is_new from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text);
+-- replaces or null, $11 the most memories of a user, $12 the key of the job or null, $13 and $14 the quota
+select document, is_new from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text, $13, $14);
 
 -- name: change
--- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source
-select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text);
+-- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source; $9 and $10 the quota
+select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text, $9, $10);
 
 -- name: delete
 -- $1 principal; $2 user or $3 id
@@ -16,6 +16,9 @@ select gaia.memory_delete($1, $2::text, $3::int8);
 -- name: forget
 -- $1 person
 select gaia.memory_forget($1, 1000);
+-- name: tokenPrincipal
+-- $1 the name of a token
+select principal from gaia.token where name = $1;
 
 -- name: read
 -- Memories by id, and optionally those that have replaced them.

@@ -50,10 +50,40 @@ begin
     return array(select id from gaia.memory where id = any (ids));
 end $$;
 
+-- What a memory counts towards the quota. The constant is for the rest of its row.
+create or replace function gaia.memory_bytes(m gaia.memory) returns integer
+language sql stable as $$
+    select 200 + octet_length(concat(m.content, m.metadata, m.type, m.session, m.source, array_to_string(m.tags, ',')))
+$$;
+
+create or replace function gaia.memory_count_usage() returns trigger
+language plpgsql as $$
+begin
+    insert into gaia.memory_usage as t
+    values (old.principal, coalesce(new.memories, 0) - old.memories, coalesce(new.bytes, 0) - old.bytes)
+    on conflict (principal) do update set memories = t.memories + excluded.memories, bytes = t.bytes + excluded.bytes;
+    -- A principal can be the id of a person, so it must not outlast its memories.
+    delete from gaia.memory_usage where principal = old.principal and bytes <= 0;
+    return null;
+end $$;
+create or replace trigger memory_usage after update of memories, bytes or delete on gaia.memory_user
+for each row execute function gaia.memory_count_usage();
+
+-- Call it after a change has been counted. The trigger has locked the row, so changes that run at once cannot all slip through.
+create or replace function gaia.memory_check_quota(the_principal text, memories_max bigint, bytes_max bigint) returns void
+language plpgsql as $$
+begin
+    if exists (select from gaia.memory_usage where principal = the_principal and (memories > memories_max or bytes > bytes_max)) then
+        raise exception 'your quota is % memories and % bytes; delete some, or raise memory.per_principal and memory.%_bytes',
+            memories_max, bytes_max, case when the_principal like 'user:%' then 'user' else 'principal' end using errcode = 'GM403';
+    end if;
+end $$;
+
 -- Stores a memory, unless the user has a current one with the same type and text.
 create or replace function gaia.memory_add(
     the_principal text, the_user text, the_type text, the_content text, the_language text, the_tags text[], the_metadata json,
-    the_session text, the_source text, replaces bigint, memories_max integer, job_key text, out document json, out is_new boolean)
+    the_session text, the_source text, replaces bigint, memories_max integer, job_key text,
+    quota_memories bigint, quota_bytes bigint, out document json, out is_new boolean)
 language plpgsql as $$
 declare
     hash constant bytea := sha256(convert_to(the_content, 'UTF8'));
@@ -100,8 +130,10 @@ begin
         returning * into m;
         insert into gaia.memory_pending (model, memory) select id, m.id from gaia.memory_model;
         update gaia.memory_user
-        set memories = memories + 1, languages = array_remove(languages, the_language) || the_language
+        set memories = memories + 1, bytes = greatest(bytes, 1000) + gaia.memory_bytes(m),
+            languages = array_remove(languages, the_language) || the_language
         where id = u.id;
+        perform gaia.memory_check_quota(the_principal, quota_memories, quota_bytes);
     end if;
 
     if replaces <> m.id then
@@ -124,11 +156,12 @@ end $$;
 -- Changes a memory. A null keeps the value. Returns null if the principal has no such memory.
 create or replace function gaia.memory_change(
     the_principal text, the_id bigint, the_type text, the_content text, the_tags text[], the_metadata json, the_session text,
-    the_source text) returns json
+    the_source text, quota_memories bigint, quota_bytes bigint) returns json
 language plpgsql as $$
 declare
     m gaia.memory;
     other bigint;
+    old_bytes integer;
 begin
     perform from gaia.memory_user
     where id = (select owner from gaia.memory where id = the_id) and principal = the_principal for no key update;
@@ -136,6 +169,7 @@ begin
     if not found then
         return null;
     end if;
+    old_bytes := gaia.memory_bytes(m);
     if the_content <> m.content then
         m.content := the_content;
         m.content_hash := sha256(convert_to(the_content, 'UTF8'));
@@ -157,6 +191,10 @@ begin
         source = coalesce(the_source, source), updated_at = now()
     where id = the_id
     returning * into m;
+    update gaia.memory_user set bytes = bytes + gaia.memory_bytes(m) - old_bytes where id = m.owner;
+    if gaia.memory_bytes(m) > old_bytes then
+        perform gaia.memory_check_quota(the_principal, quota_memories, quota_bytes);
+    end if;
     -- A job that is embedding the old text loses the row, so its vector is not saved.
     insert into gaia.memory_pending (model, memory)
     select id, the_id from gaia.memory_model where the_content is not null order by id
@@ -171,6 +209,7 @@ declare
     u gaia.memory_user;
     keys text[];
     running text;
+    freed integer;
 begin
     -- This lock also keeps new jobs from noting a memory.
     select * into u from gaia.memory_user
@@ -212,12 +251,12 @@ begin
         return u.memories;
     end if;
     delete from gaia.memory_job where owner = u.id and the_id = any (memories);
-    delete from gaia.memory where id = the_id;
+    delete from gaia.memory m where id = the_id returning gaia.memory_bytes(m) into freed;
     if not found then
         return 0;
     end if;
     update gaia.memory set replaced_by = null where owner = u.id and ended_at is not null and replaced_by = the_id;
-    update gaia.memory_user set memories = memories - 1, vector_removals = vector_removals + 1 where id = u.id;
+    update gaia.memory_user set memories = memories - 1, bytes = bytes - freed, vector_removals = vector_removals + 1 where id = u.id;
     return 1;
 end $$;
 

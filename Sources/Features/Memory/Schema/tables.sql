@@ -5,6 +5,8 @@ create table gaia.memory_user (
     principal text collate "C" not null,
     name text collate "C" not null,
     memories integer not null default 0,
+    -- The sum of gaia.memory_bytes, and 1,000 for this row, which stays when its memories are deleted one by one.
+    bytes bigint not null default 0,
     -- A query is stemmed in each of these languages.
     languages text[] not null default '{}',
     -- How many vectors were ever added, and how often some were removed. A process compares its cache with these.
@@ -13,6 +15,13 @@ create table gaia.memory_user (
     unique (principal, name)
 ) with (fillfactor = 50);
 create index memory_user_name on gaia.memory_user (name);
+
+-- The sums of gaia.memory_user for each principal that has users. A trigger keeps them. Lock this row after that of the user.
+create table gaia.memory_usage (
+    principal text collate "C" primary key,
+    memories bigint not null,
+    bytes bigint not null
+) with (fillfactor = 50);
 
 -- The free space lets access counts change without new index entries.
 create table gaia.memory (

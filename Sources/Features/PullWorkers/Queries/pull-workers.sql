@@ -99,14 +99,14 @@ select
         where not exists (select from gaia.pause p where p.scope in ('*', s.subsystem))), 0)::float8 as stuck_offer_seconds;
 
 -- name: pullCheck
--- Fails unless the access token owns the worker and the epoch has not ended.
--- $1 access token, $2 worker, $3 epoch, or null for any
-select name from gaia.check_pull_worker($1, $2, $3);
+-- Fails unless the principal owns the worker, has its grants, and the epoch has not ended.
+-- $1 principal, $2 scopes, $3 worker, $4 epoch, or null for any
+select name from gaia.check_pull_worker($1, $2, $3, $4);
 
 -- name: pullRegister
--- $1 access token, $2 profile, $3 version, $4 lease in ms
+-- $1 principal, $2 scopes, $3 profile, $4 version, $5 lease in ms, $6 the most workers of a principal
 select me.id, me.epoch, array(select gaia.resend_claims(me.id, me.epoch, null)) as jobs
-from gaia.register_pull_worker($1, $2::jsonb, $3, $4) me;
+from gaia.register_pull_worker($1, $2, $3::jsonb, $4, $5, $6) me;
 
 -- name: pullRenew
 -- Renews the lease of a pull worker, and stores what it says about itself. Null changes nothing.
@@ -138,9 +138,9 @@ from gaia.live_pull_worker w
 where w.id = $1;
 
 -- name: pullClaim
--- $1 access token, $2 worker, $3 epoch, $4 request, $5 poll, $6 at most, $7 affinity wait in ms, $8 time limit in ms
+-- $1 principal, $2 scopes, $3 worker, $4 epoch, $5 request, $6 poll, $7 at most, $8 affinity wait in ms, $9 time limit in ms
 select the_poll, status, jobs
-from gaia.claim_offers($1, $2, $3, $4, $5, $6, $7 * interval '1 millisecond', $8 * interval '1 millisecond');
+from gaia.claim_offers($1, $2, $3, $4, $5, $6, $7, $8 * interval '1 millisecond', $9 * interval '1 millisecond');
 
 -- name: pullMatch
 -- For each bucket with open offers: how many, and which waiting workers should try to claim them, the best first. It locks nothing.

@@ -1,18 +1,32 @@
 -- The requests of pull workers. A refused request raises an error with an SQLSTATE of class GA: see `PullRefusal`.
 
--- Checks that the access token owns the worker and, unless `the_epoch` is null, that this epoch has not ended.
-create or replace function gaia.check_pull_worker(the_access_token bigint, the_worker bigint, the_epoch integer) returns gaia.worker
+-- Checks that the scopes of a caller's grants `work:` cover a worker. The message of the error is the scope that is missing.
+create or replace function gaia.check_work_grants(scopes text[], w gaia.worker) returns void
+language plpgsql as $$
+declare
+    missing text;
+begin
+    select s into missing from unnest(w.subsystems) s where not scopes && array['*', s, s || '@' || w.name];
+    if found then
+        raise exception '%@%', missing, w.name using errcode = 'GA004';
+    end if;
+end $$;
+
+-- Checks that the principal owns the worker, still has its grants and, unless `the_epoch` is null, that this epoch has not ended.
+create or replace function gaia.check_pull_worker(the_principal text, scopes text[], the_worker bigint, the_epoch integer)
+returns gaia.worker
 language plpgsql as $$
 declare
     me gaia.worker;
 begin
     select w.* into me
-    from gaia.worker w, gaia.pull_worker p, gaia.access_token a
-    where w.id = the_worker and p.worker = the_worker and p.access_token = the_access_token and a.id = the_access_token;
+    from gaia.worker w, gaia.pull_worker p
+    where w.id = the_worker and p.worker = the_worker and p.principal || '' = the_principal;
     if not found then
-        raise exception 'no worker % is registered with this access token; register with POST /v1/workers', the_worker
+        raise exception 'no worker % is registered with this token; register with POST /v1/workers', the_worker
             using errcode = 'GA001';
     end if;
+    perform gaia.check_work_grants(scopes, me);
     if the_epoch is not null and (me.epoch <> the_epoch or me.state = 'gone') then
         raise exception 'this worker has no lease in epoch %, and others may run its jobs; stop them and register again',
             the_epoch using errcode = 'GA002';
@@ -22,8 +36,9 @@ end $$;
 
 -- Registers a pull worker. If a live worker has this name and host, the caller becomes that worker and keeps its jobs.
 -- `profile` is a `PullProfile`.
-create or replace function gaia.register_pull_worker(the_access_token bigint, profile jsonb, the_version text, lease_ms bigint)
-returns gaia.worker
+create or replace function gaia.register_pull_worker(
+    the_principal text, scopes text[], profile jsonb, the_version text, lease_ms bigint, workers_max integer
+) returns gaia.worker
 language plpgsql as $$
 declare
     wanted constant gaia.worker := jsonb_populate_record(null::gaia.worker, profile);
@@ -31,6 +46,7 @@ declare
     me gaia.worker;
     pushed text;
 begin
+    perform gaia.check_work_grants(scopes, wanted);
     select s into pushed from unnest(wanted.subsystems) s
     where not exists (select from gaia.pull_subsystem p where p.name = s);
     if found then
@@ -41,22 +57,39 @@ begin
         raise exception 'there is no time zone ''%''; use a name such as Europe/Berlin', profile ->> 'zone'
             using errcode = 'GA006';
     end if;
-    -- One registration of a name at a time.
+    -- One registration of a principal, and of a name, at a time.
+    perform pg_advisory_xact_lock(x'47414952'::integer, hashtext(the_principal));
     perform pg_advisory_xact_lock(x'47414950'::integer, hashtext(wanted.name));
     select * into me from gaia.worker where name = wanted.name and mode = 'remote' and state <> 'gone' for no key update;
     if found and (me.host <> wanted.host
-        or not exists (select from gaia.pull_worker where worker = me.id and access_token = the_access_token)) then
+        or not exists (select from gaia.pull_worker where worker = me.id and principal = the_principal)) then
         raise exception 'the name ''%'' is in use %; choose another name, or wait until its lease has ended', me.name,
-            case when me.host = wanted.host then 'with another access token' else format('on the host ''%s''', me.host) end
+            case when me.host = wanted.host then 'with another token' else format('on the host ''%s''', me.host) end
             using errcode = 'GA003';
     end if;
-    if me.id is null then
+    if me.id is not null then
+        -- It gets the jobs of that worker, and another JWT of the same user can have fewer grants.
+        me.subsystems := array(select subsystem from gaia.pull_claim where worker = me.id and epoch = me.epoch);
+        perform gaia.check_work_grants(scopes, me);
+    else
+        if (select count(*) from gaia.worker w join gaia.pull_worker p on p.worker = w.id
+            where w.mode = 'remote' and w.state <> 'gone' and p.principal = the_principal) >= workers_max then
+            raise exception 'this token has % live workers; let some leave, or raise pull.workers', workers_max
+                using errcode = 'GA008';
+        end if;
+        -- Retention keeps workers for days. That is too long for those of a client that registers and leaves in a loop.
+        delete from gaia.worker
+        where id = any (array(
+            select w.id from gaia.worker w
+            where w.state = 'gone' and not exists (select from gaia.pull_claim c where c.worker = w.id) and w.id = any (array(
+                select worker from gaia.pull_worker where principal = the_principal order by worker desc offset 10 * workers_max))
+            for update skip locked));
         -- A process that was only cut off begins a new epoch in its old row. Then gaia.has_survived does not blame its jobs.
         update gaia.worker w
         set epoch = w.epoch + 1, state = case when p.drained then 'draining' else 'live' end, gone_at = null
         from gaia.pull_worker p
         where w.id = (profile ->> 'previous')::bigint and w.name = wanted.name and w.host = wanted.host
-          and p.worker = w.id and p.access_token = the_access_token
+          and p.worker = w.id and p.principal = the_principal
         returning w.* into me;
     end if;
     if me.id is null then
@@ -69,8 +102,8 @@ begin
         returning * into me;
     end if;
 
-    insert into gaia.pull_worker as p (worker, access_token, kind, capabilities)
-    values (me.id, the_access_token, profile ->> 'kind', array(select jsonb_array_elements_text(profile -> 'capabilities')))
+    insert into gaia.pull_worker as p (worker, principal, kind, capabilities)
+    values (me.id, the_principal, profile ->> 'kind', array(select jsonb_array_elements_text(profile -> 'capabilities')))
     on conflict (worker) do update set kind = excluded.kind, capabilities = excluded.capabilities, poll = p.poll + 1;
     delete from gaia.preference where worker = me.id;
     insert into gaia.preference (worker, lesson, starts, ends, zone)
@@ -215,11 +248,11 @@ end $$;
 -- Claims up to `wanted` jobs. The first try of a request passes null as `the_poll`. While the request waits, its further tries
 -- pass the number that the first one returned.
 create or replace function gaia.claim_offers(
-    the_access_token bigint, the_worker bigint, the_epoch integer, the_request text, inout the_poll bigint, wanted integer,
-    affinity_wait interval, time_limit interval, out status text, out jobs text[])
+    the_principal text, scopes text[], the_worker bigint, the_epoch integer, the_request text, inout the_poll bigint,
+    wanted integer, affinity_wait interval, time_limit interval, out status text, out jobs text[])
 language plpgsql as $$
 declare
-    owner constant gaia.worker := gaia.check_pull_worker(the_access_token, the_worker, the_epoch);
+    owner constant gaia.worker := gaia.check_pull_worker(the_principal, scopes, the_worker, the_epoch);
     -- No further job is added to a response of this size, or after this time. Other requests wait for the connection.
     bytes_left integer := 4 << 20;
     stop_at constant timestamptz := clock_timestamp() + time_limit;

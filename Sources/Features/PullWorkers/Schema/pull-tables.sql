@@ -17,7 +17,8 @@ create table gaia.pull_subsystem (
 -- What a pull worker has in addition to its row in gaia.worker.
 create table gaia.pull_worker (
     worker bigint primary key references gaia.worker on delete cascade,
-    access_token bigint not null,
+    -- The SHA-256 of the principal that has registered it. Only that one can act as the worker.
+    principal text not null,
     kind text not null,
     capabilities text[] not null,
     -- An operator has drained it. This still holds if it loses its lease and comes back.
@@ -29,6 +30,7 @@ create table gaia.pull_worker (
     question text,
     answer text
 ) with (fillfactor = 50);
+create index pull_worker_principal on gaia.pull_worker (principal, worker);
 create unique index worker_pull_name on gaia.worker (name) where mode = 'remote' and state <> 'gone';
 
 -- The lessons that a session prefers: its own, which has no hours, and others at certain hours of the day.

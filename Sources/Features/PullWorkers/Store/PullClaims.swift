@@ -136,7 +136,7 @@ extension FleetStore {
             .int64(affinityWait.milliseconds), .int64(request.timeLimit.milliseconds),
         ]
         let row = try await refusable([
-            (SQL.pullClaim, [.int64(request.caller.accessToken)] + request.caller.owner.values + values)
+            (SQL.pullClaim, request.caller.credential.values + request.caller.owner.values + values)
         ])[0].only()
         return try PullAnswer(poll: row.get(0), status: row.get(1), jobs: row.get(2))
     }

@@ -1,3 +1,4 @@
+import Digests
 import FleetConfiguration
 import FleetModel
 import FleetStore
@@ -39,16 +40,35 @@ package struct PullProfile: Sendable, Encodable {
     }
 }
 
-/// Who sends a request: a pull worker in one epoch, with the id of its access token.
+/// What the ledger must know about the token of a request.
+package struct PullCredential: Sendable {
+    package let principal: String
+    /// Those of its grants `work:`, such as `video`, `video@gpu-1` or `*`.
+    package let scopes: [String]
+
+    package init(principal: String, scopes: [String]) { (self.principal, self.scopes) = (principal, scopes) }
+
+    /// A principal can be the id of a person, so the ledger gets only its hash.
+    var values: [PostgresValue] { [.text(Digest.sha256(principal)), .textArray(scopes)] }
+
+    /// The subsystems that the grants name for a worker. If there are none, those for other names, so that the error names a grant.
+    func subsystems(of worker: String) -> [String] {
+        let all = scopes.filter { $0 != "*" }.map { $0.split(separator: "@", maxSplits: 1).map(String.init) }
+        let own = all.filter { $0.count == 1 || $0.last == worker }
+        return (own.isEmpty ? all : own).compactMap(\.first)
+    }
+}
+
+/// Who sends a request: a pull worker in one epoch.
 package struct PullCaller: Sendable {
-    package let accessToken: Int64
+    package let credential: PullCredential
     package let owner: WorkerEpoch
 
-    package init(accessToken: Int64, owner: WorkerEpoch) { (self.accessToken, self.owner) = (accessToken, owner) }
+    package init(_ credential: PullCredential, owner: WorkerEpoch) { (self.credential, self.owner) = (credential, owner) }
 
-    /// A statement that fails unless the access token owns the worker and, with `epoch`, the epoch has not ended.
+    /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
     func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.pullCheck, [.int64(accessToken), .int64(owner.worker), epoch ? .int32(owner.epoch) : .null])
+        (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .int32(owner.epoch) : .null])
     }
 }
 
@@ -56,17 +76,18 @@ package struct PullCaller: Sendable {
 package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
     /// The `code` of the error response.
     package enum Code: String, Sendable {
-        case unknownWorker = "unknown-worker"
-        case staleEpoch = "stale-epoch"
-        case staleToken = "stale-token"
-        case nameInUse = "name-in-use"
-        /// The access token does not allow this subsystem or name.
-        case forbidden
+        case unknownWorker = "unknown_worker"
+        case staleEpoch = "stale_epoch"
+        case staleToken = "stale_token"
+        case nameInUse = "name_in_use"
+        /// The description is only the scope of that grant.
+        case missingGrant = "missing_grant"
+        case tooManyWorkers = "too_many_workers"
         /// A later claim or registration of the same worker has replaced this claim.
         case superseded
         case invalid
         /// The other kind of worker serves the subsystem.
-        case wrongMode = "wrong-mode"
+        case wrongMode = "wrong_mode"
     }
 
     package let code: Code
@@ -79,7 +100,7 @@ package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
     init?(_ error: PostgresError) {
         let codes: [String?: Code] = [
             "GA001": .unknownWorker, "GA002": .staleEpoch, "GA003": .nameInUse, "GA005": .superseded, "GA006": .invalid,
-            "GA007": .wrongMode,
+            "GA004": .missingGrant, "GA007": .wrongMode, "GA008": .tooManyWorkers,
         ]
         guard let code = codes[error.sqlState] else { return nil }
         self.init(code, error.message)
@@ -93,25 +114,13 @@ extension FleetStore {
     ///
     /// - Returns: its epoch, and the jobs that it already has, each as JSON.
     package func register(
-        _ profile: PullProfile, with token: AccessToken, lease: Duration
+        _ profile: PullProfile, with credential: PullCredential, lease: Duration, workersMax: Int = PullSettings().workersMax
     ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
-        if let other = profile.subsystems.first(where: { !token.subsystems.contains($0) }) {
-            throw PullRefusal(
-                .forbidden,
-                "this access token is for \(token.subsystems.joined(separator: ", ")), not for \(other); "
-                    + "create one with: gaia token add NAME --subsystem \(other)")
-        }
-        if let worker = token.worker, ExactText(worker) != ExactText(profile.name) {
-            throw PullRefusal(
-                .forbidden, "this access token is only for the worker '\(worker)'; register with that name")
-        }
         let document = String(decoding: try JSONEncoder().encode(profile), as: UTF8.self)
-        let row = try await refusable([
-            (
-                SQL.pullRegister,
-                [.int64(token.id), .text(document), .text(FleetModel.version), .int64(lease.milliseconds)]
-            )
-        ])[0].only()
+        let values: [PostgresValue] = [
+            .text(document), .text(FleetModel.version), .int64(lease.milliseconds), .int32(Int32(workersMax)),
+        ]
+        let row = try await refusable([(SQL.pullRegister, credential.values + values)])[0].only()
         return try (WorkerEpoch(worker: row.get(0), epoch: row.get(1)), row.get(2))
     }
 
@@ -143,7 +152,7 @@ extension FleetStore {
         if answers[2].isEmpty { try await check(caller) }
     }
 
-    /// Throws unless the access token owns the worker and its epoch has not ended.
+    /// Throws unless the credential can act as the worker and its epoch has not ended.
     package func check(_ caller: PullCaller) async throws { _ = try await refusable([caller.check()]) }
 
     /// Runs statements in one transaction, and turns the errors of the ledger's functions into ``PullRefusal``.

@@ -54,8 +54,8 @@ struct MCPCommand: AsyncParsableCommand {
             let pull = try loaded.settings(PullSettings.self)
             guard let token = try loaded.secret("pull", pull.token, pull.tokenFile) else {
                 throw ConfigurationError(
-                    "gaia mcp needs an access token: set pull.token (GAIA_PULL_TOKEN) or pull.token_file; to create one: "
-                        + "gaia token add NAME --subsystem session")
+                    "gaia mcp needs a token: set pull.token (GAIA_PULL_TOKEN) or pull.token_file; to create one: "
+                        + "gaia token add NAME --grant work:session --grant memory")
             }
             guard pull.url.hasPrefix("http://") || pull.url.hasPrefix("https://") else {
                 throw ConfigurationError("pull.url (GAIA_PULL_URL) must begin with http:// or https://")

@@ -34,7 +34,7 @@ begin
         and exists (select from gaia.job j where j.subsystem = 'session' and j.key = new.key and j.claimed_at is null)
         and not exists (select from gaia.offer o where o.subsystem = 'session' and o.key = new.key) then
         perform gaia.discard_queued('session', new.key, 'lesson.closed',
-            format('the lesson ''%s'' is closed; ''gaia lesson create'' opens it again', new.lesson));
+            format('the lesson ''%s'' is closed; ''gaia lesson open'' opens it again', new.lesson));
     end if;
     return null;
 end $$;

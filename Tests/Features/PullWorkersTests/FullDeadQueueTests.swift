@@ -1,0 +1,46 @@
+import AMQPClient
+import FleetBroker
+import FleetModel
+import FleetTestKit
+import SessionsFeature
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("A full gaia.dead", .timeLimit(.minutes(30)))
+struct FullDeadQueueTests {
+    @Test("Valid jobs reach Swift workers and pull workers, and no invalid message is lost")
+    func validJobsGoOn() async throws {
+        try await PullFleet.use { pull in
+            let (fleet, place) = (pull.fleet, pull.fleet.place)
+            let policy = "/api/policies/\(place.name)/full"
+            let limits = #"{"max-length": 1, "overflow": "reject-publish"}"#
+            _ = try await place.stack.ask("PUT", policy, body: #"{"pattern": "gaia.dead", "definition": \#(limits)}"#)
+            try await eventually("gaia.dead to be full") {
+                let filler = AMQPMessage(
+                    exchange: FleetBroker.deadExchange, routingKey: "", properties: AMQPProperties(), body: [])
+                do { try await fleet.publish([filler]) } catch { return true }
+                return false
+            }
+            try await fleet.addWorker([Work.definition(Recorder())]) { $0.slotsDefault = 1 }
+            let session = try await pull.register("s")
+
+            // More than fit into a prefetch window.
+            let invalid = [Work.type, SessionTask.type].flatMap { type in
+                (1...350).map { Job(type: type, key: "\(type.subsystem)-\($0)", payload: Array("{".utf8)) }
+            }
+            try await fleet.enqueue(invalid)
+            try await fleet.enqueue(Work(), key: "valid")
+            try await pull.enqueue(SessionTask(title: "Valid"), key: "task")
+            #expect(try await fleet.mailbox.reply("valid").outcome == "succeeded")
+            #expect(try await session.claim()["key"]?.string == "task")
+
+            _ = try await place.stack.ask("DELETE", policy)
+            var missing = Set(invalid.map(\.key))
+            while !missing.isEmpty {
+                // The broker can move a message twice.
+                for message in try await fleet.dead(missing.count) { missing.remove(message.properties.messageID ?? "") }
+            }
+        }
+    }
+}
