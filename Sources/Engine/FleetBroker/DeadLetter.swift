@@ -55,7 +55,10 @@ package struct DeadLetter: Sendable {
         case "delivery_limit":
             ("poison", "it was delivered \(FleetBroker.deliveryLimit) times but never acknowledged", queue)
         case "rejected":
-            ("rejected", "its body or its headers are too large for a worker, or it was refused while gaia.dead was full", queue)
+            (
+                "rejected",
+                "its body or its headers are too large for a worker, or it was refused while gaia.dead was full", queue
+            )
         case "expired": ("expired", "its time to live ended before a worker got it; the producer set it", queue)
         case "maxlen": ("overflow", "its queue was full", queue)
         default: (word, "the broker dead-lettered it", queue)

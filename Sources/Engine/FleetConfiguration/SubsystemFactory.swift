@@ -42,7 +42,9 @@ package struct SubsystemFactory: Sendable {
 
         /// Connections for the handlers of one subsystem. They are not shared, so its slow statements cannot delay another subsystem.
         package func newPool() -> @Sendable () -> PostgresPool {
-            guard let database else { return { preconditionFailure("a command that only lists job types has run a job") } }
+            guard let database else {
+                return { preconditionFailure("a command that only lists job types has run a job") }
+            }
             let own = HandlerDatabase(database, logger: settings.logger("gaia"))
             databases.append(own)
             return { own.pool.use() }
