@@ -47,8 +47,7 @@ extension Worker {
         case .requeue(let tags): consumer.reject(tags, requeue: true)
         case .deadLetter(let tags):
             logger.warning(
-                "\(tags.count) messages are too large, or \(FleetBroker.deadQueue) is full; the broker keeps them in their queue "
-                    + "until it can move them there. See: gaia dead list")
+                "\(tags.count) messages are too large, or gaia.dead is full; the broker moves them there when it can")
             consumer.reject(tags, requeue: false)
         case .lost(let loss, let running):
             let why =
