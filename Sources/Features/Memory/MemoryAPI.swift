@@ -125,12 +125,13 @@ extension HTTPCall {
     /// Unknown members are an error: a misspelt filter would otherwise find too much.
     fileprivate func decode<Body: Decodable>(_ schema: JSONSchema) throws -> Body {
         if case .members(let known, _, _, _) = schema {
-            let fields = try DocumentFields(
+            _ = try DocumentFields(
                 RawJSON(body).text[...].utf8, of: "the body", known: known.keys.sorted(),
                 otherwise: "the body must be a JSON object")
-            if let user = fields.json("user")?.string { try checkUser(user) }
         }
-        return try PayloadCoding.decode(Body.self, from: body)
+        let value = try PayloadCoding.decode(Body.self, from: body)
+        if let user = (value as? StoreParameters)?.user ?? (value as? SearchParameters)?.user { try checkUser(user) }
+        return value
     }
 
     fileprivate func filter() throws -> SearchParameters {

@@ -23,6 +23,7 @@ package struct MemoryFeature: Feature {
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
     /// The payloads of these jobs are data about people.
     package let privateTypes = ["memory"]
+    package let grants = [GrantKind("memory", help: "Store, search and delete its own memories.")]
     package let internalTypes = [EmbedParameters.type.name]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
@@ -37,7 +38,7 @@ package struct MemoryFeature: Feature {
         guard job.type.subsystem == name else { return }
         try caller.require(.memory)
         guard caller.user == nil else { throw Problem(.forbidden, "a user cannot enqueue memory jobs; use /memories") }
-        guard job.subject == caller.principal || caller.has(Grant("*")) else {
+        guard job.subject == caller.principal || caller.has(.all) else {
             throw Problem(.forbidden, "the 'subject' of a memory job must be your principal, \(caller.principal); or use /memories")
         }
     }

@@ -96,9 +96,8 @@ final class PullAPI: WebPart {
     {
         { call in
             let caller = call.caller
-            let scopes = caller.has(Grant("work", "*")) ? ["*"] : caller.scopes(of: "work")
             do {
-                return try await body(call, PullCredential(principal: caller.principal, scopes: scopes))
+                return try await body(call, PullCredential(principal: caller.principal, scopes: caller.scopes(of: "work")))
             } catch let error as InvalidJSON {
                 throw Problem.badRequest(error.description)
             } catch let error as InvalidJobDocument {

@@ -20,10 +20,24 @@ package struct PullWorkersFeature: Feature {
 
     package func web(_ context: WebContext) throws -> (any WebPart)? { try PullAPI(context) }
 
-    package func acceptsTokens(for subsystem: String, _ store: FleetStore) async throws -> Bool {
-        if try await store.pullSubsystems().contains(where: { $0.name == subsystem }) { return true }
-        throw ProcessFailure(
-            .notFound, "'\(subsystem)' is not a pull subsystem; to add it: gaia subsystem add \(subsystem) --pull")
+    package var grants: [GrantKind] {
+        @Sendable func subsystem(_ scope: String) -> String { String(scope.prefix { $0 != "@" }) }
+        return [
+            GrantKind(
+                "work", scope: "SUBSYSTEM[@WORKER]", help: "Run the jobs of a pull subsystem, under any name or only one.",
+                covers: { held, needed in held == subsystem(needed) },
+                flaw: { scope in
+                    guard JobType.isSubsystem(subsystem(scope)) else { return "its scope must be SUBSYSTEM, SUBSYSTEM@WORKER or *" }
+                    return scope.firstIndex(of: "@").flatMap { PullLimit.flaw(inName: String(scope[$0...].dropFirst())) }
+                        .map { "the worker's name \($0)" }
+                },
+                check: { scope, store in
+                    let name = subsystem(scope)
+                    if try await store.pullSubsystems().contains(where: { $0.name == name }) { return }
+                    throw ProcessFailure(
+                        .notFound, "'\(name)' is not a pull subsystem; to add it: gaia subsystem add \(name) --pull")
+                })
+        ]
     }
 
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }

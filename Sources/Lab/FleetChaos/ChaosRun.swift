@@ -145,14 +145,13 @@ package struct ChaosRun: Sendable {
 
     // MARK: The fleet
 
-    /// Declares the pull subsystems, and returns the secret of an access token for them.
+    /// Declares the pull subsystems, and returns the secret of a token for them.
     private func preparePull(_ store: FleetStore) async throws -> String {
         for subsystem in ChaosSession.subsystems {
             try await store.serveByPull(subsystem, attemptsMax: 20, claimLimit: ChaosOptions.claimLimit)
         }
         let secret = AccessSecret.random()
-        _ = try await store.addAccessToken(
-            "chaos", hash: AccessSecret.hash(secret), subsystems: ChaosSession.subsystems)
+        _ = try await store.addToken("sessions", secret: secret, grants: ChaosSession.subsystems.map { Grant("work", $0) })
         return secret
     }
 

@@ -31,7 +31,7 @@ struct MemoryFeatureTests {
     func privatePayloads() async throws {
         let settings = ["GAIA_FEATURES_OFF": "memory", "GAIA_PAGES_TIMEOUT_MS": "120000"]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
-            let (store, secret) = (web.fleet.store, try await web.addToken("bo", ["view"]))
+            let (store, secret) = (web.fleet.store, try await web.addToken("bo", "view"))
             try await store.pool.script(
                 #"select gaia.enqueue_known('memory.store.v1', '{"text": "afraid of spiders"}', 'k', '1 hour')"#)
             let anybody = FormClient(http: web.http, site: web.url)

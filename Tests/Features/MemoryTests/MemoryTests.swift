@@ -23,7 +23,7 @@ struct MemoryTests {
                     "GAIA_MEMORY_DIMENSIONS": "\(EmbeddingServer.dimensions)", "GAIA_LOG_LEVEL": "debug",
                 ]
                 try await HTTPFleet.use(servers: servers, workers: 0, settings: settings) { web in
-                    let secret = try await web.addToken("tutor", ["memory", "enqueue:memory"])
+                    let secret = try await web.addToken("tutor", "memory", "enqueue:memory")
                     let statement = PostgresStatement(name: "principal", sql: "select principal from gaia.token where name = 'tutor'")
                     let principal: String = try await web.fleet.store.pool.execute(statement).single().get(0)
                     try await body(Client(web: web, server: server, settings: settings, secret: secret, principal: principal))
@@ -94,7 +94,7 @@ struct MemoryTests {
                 #expect(try await client("GET", "?user=ada&\(filter)").ids == ids, "\(filter)")
             }
 
-            let eve = try await client.web.addToken("eve", ["memory"])
+            let eve = try await client.web.addToken("eve", "memory")
             for (method, body) in [("GET", nil), ("PATCH", #"{"content": "x"}"#)] {
                 #expect(try await client(method, "/\(cat)", body, as: eve).isProblem(404))
             }
@@ -123,9 +123,9 @@ struct MemoryTests {
     @Test("A user acts only as that user, a job only as its caller, and a new token inherits nothing")
     func principals() async throws {
         try await Client.use { client in
-            let (web, grants) = (client.web, ["memory", "enqueue:memory"])
-            let (ada, body) = (try web.jwt("ada", grants), #"{"user": "ada", "content": "Likes tea"}"#)
-            let (bo, cat) = (try web.jwt("bo", grants), try await client.add("Has a cat"))
+            let web = client.web
+            let (ada, body) = (HTTPFleet.jwt("ada", "memory", "enqueue:memory"), #"{"user": "ada", "content": "Likes tea"}"#)
+            let (bo, cat) = (HTTPFleet.jwt("bo", "memory", "enqueue:memory"), try await client.add("Has a cat"))
             #expect(try await client("POST", "", body, as: ada).status == 201)
             #expect(try await client("GET", "/\(cat)", as: ada).isProblem(404))
             for (method, path, body) in [
@@ -139,7 +139,7 @@ struct MemoryTests {
             let (store, embed) = (#""memory.store.v1", "payload": \#(body)"#, #""memory.embed.v1", "payload": {"model": "m", "dimensions": 1}"#)
             let jobs: [(secret: String, job: String, subject: String?, isAccepted: Bool)] = [
                 (client.secret, store, "user:ada", false), (client.secret, store, nil, false),
-                (try web.jwt(client.principal, grants), store, nil, false), (admin, embed, nil, false),
+                (HTTPFleet.jwt(client.principal, "memory", "enqueue:memory"), store, nil, false), (admin, embed, nil, false),
                 (client.secret, store, client.principal, true), (admin, store, "user:ada", true),
             ]
             for (number, (secret, job, subject, isAccepted)) in jobs.enumerated() {
@@ -151,7 +151,7 @@ struct MemoryTests {
             }
 
             _ = try await client.gaia("token", "remove", "tutor")
-            #expect(try await client("GET", "?user=ada", as: web.addToken("tutor", ["memory"])).ids == [])
+            #expect(try await client("GET", "?user=ada", as: web.addToken("tutor", "memory")).ids == [])
         }
     }
 

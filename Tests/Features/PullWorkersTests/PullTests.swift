@@ -284,7 +284,7 @@ struct PullTests {
             func status(_ path: String, _ secret: String) async throws -> Int {
                 try await web.http.send("GET", web.url + path, authorization: "Bearer \(secret)").status
             }
-            let pull = PullFleet(web: web, secret: try await web.addToken("one", ["work:demo@w"]))
+            let pull = PullFleet(web: web, secret: try await web.addToken("one", "work:demo@w"))
             #expect(try await pull.post("", #"{"name": "x", "host": "h"}"#).json["grant"]?.string == "work:demo@x")
             #expect(try await [status("/v1/sessions", all.secret), status("/v1/sessions", pull.secret)] == [200, 403])
             let followUp = try await web.http.send(
@@ -305,11 +305,11 @@ struct PullTests {
             #expect(try await waiting.isProblem(401))
             let refused = try await worker.send("renew")
             #expect(refused.isProblem(401) && refused.header("Access-Control-Allow-Origin") == "*")
-            let heir = PullFleet(web: web, secret: try await web.addToken("one", ["work:demo@w"]))
+            let heir = PullFleet(web: web, secret: try await web.addToken("one", "work:demo@w"))
             #expect(try await heir.post(renew, body).isProblem(404))
             #expect(try await heir.post("", #"{"name": "w", "host": "here"}"#).isProblem(409, "another token"))
 
-            let user = try await PullFleet(web: web, secret: try web.jwt("ada", ["work:demo"])).register("ada")
+            let user = try await PullFleet(web: web, secret: HTTPFleet.jwt("ada", "work:demo")).register("ada")
             try await all.enqueue("k")
             #expect(try await user.send("complete", job: user.claim()).status == 200)
             let preflight = try await web.http.send(

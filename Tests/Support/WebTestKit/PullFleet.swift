@@ -26,7 +26,7 @@ package struct PullFleet: Sendable {
         // Most tests send no heartbeats.
         let settings = ["GAIA_PULL_LEASE_MS": "600000"].merging(settings) { $1 }
         try await HTTPFleet.use(servers: servers, workers: 0, pulled: ["demo"], settings: settings) { web in
-            let secret = try await web.addToken("workers", ["work:demo", "work:session", "memory"])
+            let secret = try await web.addToken("workers", "work:demo", "work:session", "memory")
             try await body(PullFleet(web: web, secret: secret))
         }
     }

@@ -282,7 +282,7 @@ private struct MemoryRun: Sendable {
             create temporary table bench_user as
             with added as (
                 insert into gaia.memory_user (principal, name, languages, memories, vector_version)
-                select 'fleet', 'user-' || n, '{simple}', \(options.perUser), \(options.perUser)
+                select (select principal from gaia.token), 'user-' || n, '{simple}', \(options.perUser), \(options.perUser)
                 from generate_series(0, \(users) - 1) n
                 returning id, name)
             select id, substr(name, 6)::int as number from added;
