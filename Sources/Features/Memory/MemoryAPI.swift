@@ -28,7 +28,9 @@ final class MemoryAPI: WebPart {
             PostgresPool(configuration: configuration, logger: logger)
         }
         (self.database, self.logger) = (database, logger)
-        store = try settings.memoryStore(metrics: context.metrics, connections: configuration.poolSize) { database.use() }
+        store = try settings.memoryStore(metrics: context.metrics, connections: configuration.poolSize) {
+            database.use()
+        }
     }
 
     var services: [any Service] { [Upkeep(api: self)] }
@@ -65,7 +67,9 @@ final class MemoryAPI: WebPart {
             _ perform: @escaping @Sendable (HTTPCall, _ principal: String) async throws -> any Encodable
         ) -> Route {
             Route(method, path, needs: .grant(.memory), query: query) { call in
-                try await retryingOnce { try await Self.answer(call) { try await perform(call, call.caller.principal) } }
+                try await retryingOnce {
+                    try await Self.answer(call) { try await perform(call, call.caller.principal) }
+                }
             }
         }
         let filters = ["user", "type", "tags", "session", "since", "until"]

@@ -235,7 +235,9 @@ extension SettingsOptions {
             // Dropping a model can delete millions of rows.
             try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
                 try await ledger.requireSchema([.engine, .memory])
-                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true, connections: 2) { ledger.pool }
+                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true, connections: 2) {
+                    ledger.pool
+                }
                 var failure: (any Error)?
                 do { try await body(store) } catch { failure = error }
                 await store.close()

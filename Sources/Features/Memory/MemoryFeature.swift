@@ -17,7 +17,9 @@ package struct MemoryFeature: Feature {
     package let settings: [any SettingGroup.Type] = [MemorySettings.self]
     package let subsystems = [
         SubsystemFactory(name: "memory") {
-            MemorySubsystem(try $0.settings.memoryStore(metrics: $0.metrics, connections: SubsystemFactory.Context.connections, pool: $0.newPool()))
+            MemorySubsystem(
+                try $0.settings.memoryStore(
+                    metrics: $0.metrics, connections: SubsystemFactory.Context.connections, pool: $0.newPool()))
         }
     ]
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
@@ -39,7 +41,9 @@ package struct MemoryFeature: Feature {
         try caller.require(.memory)
         guard caller.user == nil else { throw Problem(.forbidden, "a user cannot enqueue memory jobs; use /memories") }
         guard job.subject == caller.principal || caller.has(.all) else {
-            throw Problem(.forbidden, "the 'subject' of a memory job must be your principal, \(caller.principal); or use /memories")
+            throw Problem(
+                .forbidden,
+                "the 'subject' of a memory job must be your principal, \(caller.principal); or use /memories")
         }
     }
 
@@ -77,7 +81,8 @@ extension Schema {
 
 extension FleetConfiguration {
     package func memoryStore(
-        metrics: any MetricsFactory, isCommand: Bool = false, connections: Int, pool: @escaping @Sendable () -> PostgresPool
+        metrics: any MetricsFactory, isCommand: Bool = false, connections: Int,
+        pool: @escaping @Sendable () -> PostgresPool
     )
         throws -> MemoryStore
     {

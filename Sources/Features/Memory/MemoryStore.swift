@@ -122,7 +122,8 @@ package final class MemoryStore: Sendable {
     }
 
     func read(_ ids: [Int64], withReplacements: Bool = false, as principal: String) async throws -> [Int64: Memory] {
-        let rows = try await execute(SQL.read, [.text(principal), .int64Array(ids), .bool(withReplacements)], as: principal)
+        let rows = try await execute(
+            SQL.read, [.text(principal), .int64Array(ids), .bool(withReplacements)], as: principal)
         return Dictionary(uniqueKeysWithValues: try rows.map(Memory.init).map { ($0.id, $0) })
     }
 
@@ -133,7 +134,9 @@ package final class MemoryStore: Sendable {
         return try await body()
     }
 
-    func execute(_ statement: PostgresStatement, _ values: [PostgresValue], as principal: String) async throws -> PostgresRows {
+    func execute(_ statement: PostgresStatement, _ values: [PostgresValue], as principal: String) async throws
+        -> PostgresRows
+    {
         try await withShare(of: principal) { try await execute(statement, values) }
     }
 

@@ -131,7 +131,9 @@ extension MemoryStore {
         let usesText = output.mode != .vector
         async let textRanks = usesText ? byText(search, scope, count, as: principal) : []
         let vectorRanks =
-            if let query { try await withShare(of: principal) { try await byVector(query.vector, query.model, scope, count) } } else { [Int64]() }
+            if let query {
+                try await withShare(of: principal) { try await byVector(query.vector, query.model, scope, count) }
+            } else { [Int64]() }
         return (output, Array(Self.fuse([try await textRanks, vectorRanks]).prefix(limit)), scope.owner)
     }
 

@@ -78,7 +78,8 @@ final class PullAPI: WebPart {
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
-        let registration = Route(.post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
+        let registration = Route(
+            .post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
                 "/v1/workers", isCrossOrigin: true,
@@ -97,7 +98,8 @@ final class PullAPI: WebPart {
         { call in
             let caller = call.caller
             do {
-                return try await body(call, PullCredential(principal: caller.principal, scopes: caller.scopes(of: "work")))
+                return try await body(
+                    call, PullCredential(principal: caller.principal, scopes: caller.scopes(of: "work")))
             } catch let error as InvalidJSON {
                 throw Problem.badRequest(error.description)
             } catch let error as InvalidJobDocument {
@@ -139,7 +141,9 @@ final class PullAPI: WebPart {
 
     private func register(_ body: RawJSON, _ credential: PullCredential) async throws -> Response {
         let (profile, lease) = (try PullProfile(body, credential), settings.lease)
-        let (owner, jobs) = try await retryingOnce { try await store.register(profile, with: credential, lease: lease, workersMax: settings.workersMax) }
+        let (owner, jobs) = try await retryingOnce {
+            try await store.register(profile, with: credential, lease: lease, workersMax: settings.workersMax)
+        }
         var json = JSONWriter()
         json.beginObject()
         json.member("worker", owner.worker)

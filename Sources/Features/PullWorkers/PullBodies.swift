@@ -143,7 +143,9 @@ extension PullProfile {
         try self.init(
             name: name, host: body.required("host", body.name),
             subsystems: Set(body.names("subsystems") ?? credential.subsystems(of: name)).sorted())
-        if self.subsystems.isEmpty { throw InvalidJobDocument("'subsystems' is empty, or your grants name none; name one") }
+        if self.subsystems.isEmpty {
+            throw InvalidJobDocument("'subsystems' is empty, or your grants name none; name one")
+        }
         slots = try body.integer("slots", PullLimit.jobs) ?? slots
         kind = try body.name("kind") ?? kind
         capabilities = try body.names("capabilities") ?? []

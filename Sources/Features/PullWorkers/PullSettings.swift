@@ -24,9 +24,12 @@ package struct PullSettings: SettingGroup {
         .duration(
             "pull.affinity_wait_ms", \.affinityWait, 0...3_600_000,
             "How long a task is reserved for the sessions that prefer its lesson."),
-        .number("pull.workers", \.workersMax, 1...100_000, "The maximum number of live workers and sessions of one token."),
+        .number(
+            "pull.workers", \.workersMax, 1...100_000, "The maximum number of live workers and sessions of one token."),
         .text("pull.url", \.url, "For gaia mcp: the address of gaia web."),
-        .text("pull.token", \.token, example: "gaia_0123abcd", "For gaia mcp: a token with the grants work:session and memory."),
+        .text(
+            "pull.token", \.token, example: "gaia_0123abcd",
+            "For gaia mcp: a token with the grants work:session and memory."),
         .text(
             "pull.token_file", \.tokenFile, example: "/run/secrets/gaia-pull-token", "A file that contains that token."),
     ]

@@ -24,12 +24,17 @@ package struct PullWorkersFeature: Feature {
         @Sendable func subsystem(_ scope: String) -> String { String(scope.prefix { $0 != "@" }) }
         return [
             GrantKind(
-                "work", scope: "SUBSYSTEM[@WORKER]", help: "Run the jobs of a pull subsystem, under any name or only one.",
+                "work", scope: "SUBSYSTEM[@WORKER]",
+                help: "Run the jobs of a pull subsystem, under any name or only one.",
                 covers: { held, needed in held == subsystem(needed) },
                 flaw: { scope in
-                    guard JobType.isSubsystem(subsystem(scope)) else { return "its scope must be SUBSYSTEM, SUBSYSTEM@WORKER or *" }
-                    return scope.firstIndex(of: "@").flatMap { PullLimit.flaw(inName: String(scope[$0...].dropFirst())) }
-                        .map { "the worker's name \($0)" }
+                    guard JobType.isSubsystem(subsystem(scope)) else {
+                        return "its scope must be SUBSYSTEM, SUBSYSTEM@WORKER or *"
+                    }
+                    return scope.firstIndex(of: "@").flatMap {
+                        PullLimit.flaw(inName: String(scope[$0...].dropFirst()))
+                    }
+                    .map { "the worker's name \($0)" }
                 },
                 check: { scope, store in
                     let name = subsystem(scope)

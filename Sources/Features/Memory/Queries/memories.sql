@@ -16,6 +16,7 @@ select gaia.memory_delete($1, $2::text, $3::int8);
 -- name: forget
 -- $1 person
 select gaia.memory_forget($1, 1000);
+
 -- name: tokenPrincipal
 -- $1 the name of a token
 select principal from gaia.token where name = $1;

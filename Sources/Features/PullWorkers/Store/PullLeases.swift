@@ -64,7 +64,9 @@ package struct PullCaller: Sendable {
     package let credential: PullCredential
     package let owner: WorkerEpoch
 
-    package init(_ credential: PullCredential, owner: WorkerEpoch) { (self.credential, self.owner) = (credential, owner) }
+    package init(_ credential: PullCredential, owner: WorkerEpoch) {
+        (self.credential, self.owner) = (credential, owner)
+    }
 
     /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
     func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
@@ -114,7 +116,8 @@ extension FleetStore {
     ///
     /// - Returns: its epoch, and the jobs that it already has, each as JSON.
     package func register(
-        _ profile: PullProfile, with credential: PullCredential, lease: Duration, workersMax: Int = PullSettings().workersMax
+        _ profile: PullProfile, with credential: PullCredential, lease: Duration,
+        workersMax: Int = PullSettings().workersMax
     ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
         let document = String(decoding: try JSONEncoder().encode(profile), as: UTF8.self)
         let values: [PostgresValue] = [
