@@ -18,15 +18,18 @@ extension FleetConfiguration {
         // A port without a host means this machine only.
         guard let text = adminListen else { return nil }
         let address = try address("admin.listen", UInt16(text) == nil ? text : "127.0.0.1:\(text)")
-        let token = try bearerToken("admin", adminToken, adminTokenFile)
-        guard token != nil || address.isLoopback else {
+        let tokens = try [
+            bearerToken("token", adminToken, adminTokenFile),
+            bearerToken("previous_token", adminPreviousToken, adminPreviousTokenFile),
+        ].compactMap { $0 }
+        guard !tokens.isEmpty || address.isLoopback else {
             throw ConfigurationError(
                 "admin.listen (GAIA_ADMIN_LISTEN) can be reached from other machines and needs a token: set admin.token_file "
                     + "(GAIA_ADMIN_TOKEN_FILE), or give only a port, such as 9464, to listen on this machine only")
         }
         return AdminListener(
             service: AdminService(
-                .init(address: address, token: token, name: name, kind: kind, version: FleetModel.version), registry,
+                .init(address: address, tokens: tokens, name: name, kind: kind, version: FleetModel.version), registry,
                 monitor, pages: pages, logger: logger("gaia")))
     }
 
@@ -36,13 +39,11 @@ extension FleetConfiguration {
         }
     }
 
-    /// The token of a listener; nil if none is set.
-    package func bearerToken(
-        _ listener: String, _ token: String?, _ file: String?
-    ) throws(ConfigurationError) -> BearerToken? {
-        guard let text = try secret(listener, token, file) else { return nil }
+    /// Nil if the setting `admin.NAME` and its file are not set.
+    private func bearerToken(_ name: String, _ token: String?, _ file: String?) throws(ConfigurationError) -> BearerToken? {
+        guard let text = try secret("admin", token, file, named: name) else { return nil }
         do { return try BearerToken(text) } catch {
-            throw ConfigurationError("\(listener).\(token == nil ? "token_file" : "token")", "\(error)")
+            throw ConfigurationError("admin.\(name)\(token == nil ? "_file" : "")", "\(error)")
         }
     }
 }

@@ -30,6 +30,7 @@ public struct FleetConfiguration: SettingGroup {
     package var adminListen: String?
     package var adminToken: String?
     package var adminTokenFile: String?
+    package var adminPreviousToken, adminPreviousTokenFile: String?
     package var logLevel = LogLevel.info
     package var logFormat = LogFormat.text
     package var traceURL: String?
@@ -176,6 +177,12 @@ public struct FleetConfiguration: SettingGroup {
         .text(
             "admin.token_file", \.adminTokenFile, example: "/run/secrets/gaia-admin-token",
             "A file that contains the token."),
+        .text(
+            "admin.previous_token", \.adminPreviousToken, example: "the-token-that-was-used-until-now",
+            "A second token that is valid too, while you change the first."),
+        .text(
+            "admin.previous_token_file", \.adminPreviousTokenFile, example: "/run/secrets/gaia-admin-previous",
+            "A file that contains the second token."),
         .choice("log.level", \.logLevel, "The lowest level that is logged. Logs go to standard error."),
         .choice("log.format", \.logFormat, "'text' for people, or 'json' for programs, with one object per line."),
         .text("trace.url", \.traceURL, example: "http://127.0.0.1:4318/v1/traces", "The address of the collector."),

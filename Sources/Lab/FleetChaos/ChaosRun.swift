@@ -204,11 +204,11 @@ package struct ChaosRun: Sendable {
         for number in 1...options.dispatchers {
             dispatchers.append(try await supervisor("dispatcher-\(number)", program.dispatcher))
         }
-        let (ports, token) = (try Ports(count: ChaosOptions.webs).numbers.map { Int($0) }, AccessSecret.random())
+        let ports = try Ports(count: ChaosOptions.webs).numbers.map { Int($0) }
         let addresses = ports.map { "127.0.0.1:\($0)" }
         var webs: [Supervisor] = []
         for (index, address) in addresses.enumerated() {
-            let settings = ["GAIA_HTTP_LISTEN": address, "GAIA_HTTP_TOKEN": token]
+            let settings = ["GAIA_HTTP_LISTEN": address]
             webs.append(try await supervisor("web-\(index + 1)", program.web, settings))
         }
         var sessions: [Supervisor] = []
@@ -220,7 +220,7 @@ package struct ChaosRun: Sendable {
         }
         return Supervisors(
             workers: workers, dispatchers: dispatchers, webs: webs, sessions: sessions, probeWorker: probeWorker,
-            live: LiveProbe(ports: ports, token: token))
+            live: LiveProbe(ports: ports, token: secret))
     }
 
     private func withFleet(

@@ -71,9 +71,7 @@ struct DemoCommand: AsyncParsableCommand {
         environment["GAIA_WORKER_SLOTS_DEFAULT"] = "10"
         // The service that the demo calls listens on this machine.
         environment["GAIA_API_ALLOW"] = "127.0.0.1"
-        let token = AccessSecret.random()
         environment["GAIA_HTTP_LISTEN"] = "127.0.0.1:0"
-        environment["GAIA_HTTP_TOKEN"] = token
         // The processes log to files. In the demo's own output only warnings and errors may appear.
         var quiet = environment
         quiet["GAIA_LOG_LEVEL"] = "warning"
@@ -91,7 +89,7 @@ struct DemoCommand: AsyncParsableCommand {
             guard let port else { throw ProcessFailure(.internalError, "the demo's HTTP server did not start") }
             let run = DemoRun(
                 loaded, stack: stack, fleet: fleet, target: target, port: port, jobs: jobs,
-                timeout: timeout, keep: keep, token: token)
+                timeout: timeout, keep: keep)
             let result: Result<Bool, any Error>
             do {
                 result = .success(try await run.perform(stages))

@@ -9,6 +9,7 @@ import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import Foundation
 import Synchronization
 
@@ -22,13 +23,11 @@ struct DemoRun: Sendable {
     let jobs: Int
     let timeout: Duration
     let keep: Bool
-    /// `http.token`, to sign in to the dashboard.
-    let token: String
     private let results = ArrivedResults()
 
     init(
         _ configuration: FleetConfiguration, stack: Stack, fleet: Fleet, target: DemoTarget, port: Int, jobs: Int,
-        timeout: Duration, keep: Bool, token: String
+        timeout: Duration, keep: Bool
     ) {
         self.configuration = configuration
         self.stack = stack
@@ -38,7 +37,6 @@ struct DemoRun: Sendable {
         self.jobs = jobs
         self.timeout = timeout
         self.keep = keep
-        self.token = token
     }
 
     func perform(_ stages: StageTimes) async throws -> Bool {
@@ -55,6 +53,8 @@ struct DemoRun: Sendable {
             try fleet.start("worker", name: "worker-1")
             try fleet.start("worker", name: "worker-2")
             try await fleet.awaitReady(store, workers: 2, within: .seconds(60))
+            let token = AccessSecret.random()
+            try await store.addToken("demo", secret: token, grants: [.all])
             let dashboard = "http://\(try await fleet.startWeb())/#token=\(token)"
             stages.end("dispatcher, worker-1 and worker-2 started, target on port \(port)")
             Terminal.error("          watch it on the dashboard: \(dashboard)")

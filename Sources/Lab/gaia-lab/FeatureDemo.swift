@@ -22,7 +22,7 @@ struct FeatureDemo<Shown: Demo>: AsyncParsableCommand {
     func run() async throws {
         try await report {
             try await endingOnSignal { [demo] in
-                let settings = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": AccessSecret.random()]
+                let settings = ["GAIA_HTTP_LISTEN": "127.0.0.1:0"]
                 try await withBenchStack(settings: settings) { loaded, fleet, _ in
                     try await withCleanup {
                         try await loaded.withStore("gaia demo") { try await show(demo, in: fleet, loaded, $0) }

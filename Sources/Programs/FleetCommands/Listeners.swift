@@ -11,26 +11,18 @@ import ServiceLifecycle
 extension FleetConfiguration {
     /// The configuration of `gaia web`.
     ///
-    /// - Parameters:
-    ///   - listen: used if `http.listen` is not set.
-    ///   - token: used if `http.token` is not set.
-    func http(name: String?, listen: String = HTTPSettings.listenDefault, token: String? = nil) throws
-        -> HTTPConfiguration
-    {
+    /// - Parameter listen: used if `http.listen` is not set.
+    func http(name: String?, listen: String = HTTPSettings.listenDefault) throws -> HTTPConfiguration {
         let process = ProcessInfo.processInfo
         let name = name ?? "web-\(process.hostName)-\(process.processIdentifier)"
         let settings = try settings(HTTPSettings.self)
         let address = try address("http.listen", settings.listen ?? listen)
-        guard let token = try bearerToken("http", settings.token, settings.tokenFile) ?? bearerToken("http", token, nil)
-        else {
-            throw ConfigurationError(
-                "gaia web needs a token: set http.token (GAIA_HTTP_TOKEN) to at least \(BearerToken.bytesMin) characters, or "
-                    + "http.token_file to a file that contains it")
-        }
         var configuration = HTTPConfiguration(
-            address: address, token: token, amqp: try amqp(name), database: try database(name), name: name)
+            address: address, amqp: try amqp(name), database: try database(name), name: name)
         configuration.settings = settings
         configuration.shared = shared
+        configuration.jwt = try jwt()
+        configuration.grants = features.grants
         configuration.schemas = features.schemas
         configuration.jobTypes = features.on.flatMap(\.jobTypes)
         configuration.topology = features.topology(subsystems: Set(configuration.jobTypes.map(\.type.subsystem)))

@@ -2,148 +2,282 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
-import FleetPages
 import FleetStore
 import FleetWeb
+import PostgresClient
 
-extension PageUser.Role: ExpressibleByArgument {
-    package static var allValueStrings: [String] {
-        ([.viewer, .operator] + Features.ofProgram.all.flatMap(\.roles).map(\.role)).map(\.rawValue)
-    }
-
-    package init?(argument: String) {
-        guard Self.allValueStrings.contains(argument) else { return nil }
-        self.init(rawValue: argument)
-    }
-}
-
-/// `gaia token add|list|remove`
+/// `gaia token …`
 struct TokenCommand: AsyncParsableCommand {
     static var configuration: CommandConfiguration {
-        CommandConfiguration(
-            commandName: "token",
-            abstract: "Manage the access tokens of workers, services and people.",
-            subcommands: [Add.self, List.self, Remove.self] + Features.ofProgram.all.flatMap(\.tokenCommands))
+        let kinds = GrantKinds(Features.ofProgram.all.flatMap(\.grants)).all
+        return CommandConfiguration(
+            commandName: "token", abstract: "Manage the tokens of applications, workers, services and people.",
+            discussion: "The grants (docs/tokens.md):\n" + kinds.map { "  \($0.usage): \($0.help)" }.joined(separator: "\n"),
+            subcommands: [Add.self, Change.self, List.self, Rotate.self, Remove.self, Sign.self, Revoke.self])
     }
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Create an access token and print its secret.",
+            abstract: "Create a token and print its secret.",
             discussion: "Only a hash is stored, so the secret cannot be shown again.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "A name for the token, to list and remove it.", transform: shortName)
+        @Argument(help: "A name for the token. It appears under Activity.", transform: tokenName)
         var name: String
-        @Option(
-            name: .customLong("subsystem"),
-            help: ArgumentHelp(
-                "A subsystem whose jobs it can claim; can be repeated.", valueName: "name"),
-            transform: subsystemName)
-        var subsystems: [String] = []
-        @Option(
-            name: .long, help: ArgumentHelp("Allow only the worker with this name.", valueName: "name"),
-            transform: shortName)
-        var worker: String?
-        @Option(
-            name: .customLong("service"),
-            help: ArgumentHelp("A service whose instances it can register; can be repeated.", valueName: "name"),
-            transform: serviceName)
-        var services: [String] = []
-        @Option(name: .long, help: "Create a token for a person, to sign in to the pages of gaia web.")
-        var role: PageUser.Role?
+        @OptionGroup var rights: GrantOptions
+        @OptionGroup var limits: TokenLimitOptions
 
-        func validate() throws {
-            guard (role != nil) == (subsystems + services).isEmpty, worker == nil || !subsystems.isEmpty else {
-                throw ValidationError(
-                    "give --subsystem for a worker, --service for a service, or only --role for a person")
-            }
-        }
+        func validate() throws { try rights.requireSome() }
 
         func run() async throws {
             try await report {
-                let secret = AccessSecret.random()
-                let loaded = try settings.load()
-                try loaded.features.require(subsystems: subsystems)
-                if let role {
-                    try loaded.features.require("the role \(role.rawValue)") { $0.roles.map(\.role).contains(role) }
-                }
-                if !services.isEmpty { try loaded.features.require("--service") { $0.registersServices } }
+                let (loaded, secret) = (try settings.load(), AccessSecret.random())
+                let grants = try rights.grants(loaded.features)
                 try await loaded.withMigratedStore("gaia token") { store in
-                    for subsystem in subsystems { try await Self.check(subsystem, loaded.features, store) }
-                    let hash = AccessSecret.hash(secret)
-                    if try await store.addAccessToken(
-                        name, hash: hash, subsystems: Set(subsystems).sorted(), worker: worker, role: role,
-                        services: Set(services).sorted())
-                    {
-                        return
+                    for grant in grants { try await loaded.features.grants.check(grant, in: store) }
+                    try await store.recordCommand("add token", on: name) {
+                        guard try await store.addToken(name, secret: secret, grants: grants, limits: limits.value) != nil
+                        else {
+                            throw ProcessFailure(
+                                .refused,
+                                "there is already a token '\(name)'; choose another name, or run: gaia token rotate \(name)")
+                        }
                     }
-                    throw ProcessFailure(
-                        .refused, "there is already a token '\(name)'; choose another name, or remove it first")
                 }
                 Terminal.print("\(secret)")
             }
         }
+    }
 
-        private static func check(_ subsystem: String, _ features: Features, _ store: FleetStore) async throws {
-            for feature in features.on where try await feature.acceptsTokens(for: subsystem, store) { return }
-            throw ProcessFailure(.notFound, "no feature that is on accepts tokens for a subsystem; see features.off")
+    struct Change: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "set", abstract: "Change the grants or the limits of a token.",
+            discussion: "--grant and --role replace all of its grants. What you do not name stays as it is.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The token's name.") var name: String
+        @OptionGroup var rights: GrantOptions
+        @OptionGroup var limits: TokenLimitOptions
+        @Flag(help: "Remove its expiry.") var neverExpires = false
+
+        func validate() throws {
+            if neverExpires, limits.expires != nil { throw ValidationError("give --expires or --never-expires, not both") }
+            if rights.isEmpty, !neverExpires, limits.expires == nil, limits.rate == nil, limits.quota == nil {
+                throw ValidationError("give --grant, --role, --expires, --never-expires, --rate or --quota")
+            }
+        }
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                let grants = rights.isEmpty ? nil : try rights.grants(loaded.features)
+                let changed = TokenLimits(
+                    lifetime: neverExpires ? .zero : limits.expires, rate: limits.rate, quota: limits.quota)
+                try await loaded.withMigratedStore("gaia token") { store in
+                    for grant in grants ?? [] { try await loaded.features.grants.check(grant, in: store) }
+                    try await store.change("set token", name) {
+                        try await store.setToken(name, grants: grants, limits: changed)
+                    }
+                }
+                Terminal.print("the token \(name) was changed")
+            }
         }
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the access tokens, without their secrets.")
+        static let configuration = CommandConfiguration(abstract: "List the tokens, without their secrets.")
 
         @OptionGroup var settings: SettingsOptions
+        @Flag(help: "Print JSON.") var json = false
 
         func run() async throws {
             try await report {
-                let tokens = try await settings.load().withMigratedStore("gaia token") { try await $0.accessTokens() }
-                if tokens.isEmpty { return Terminal.print("there are no access tokens") }
-                Terminal.print(
-                    Terminal.table(
-                        ["token", "role", "subsystems", "worker", "services", "created"],
-                        tokens.map { token -> [String] in
-                            [
-                                token.name, token.role ?? (token.subsystems.isEmpty ? "service" : "worker"),
-                                token.subsystems.joined(separator: ", "),
-                                token.worker ?? (token.subsystems.isEmpty ? "" : "any"),
-                                token.services.joined(separator: ", "), token.createdAt,
-                            ]
-                        }))
+                let tokens = try await settings.load().withMigratedStore("gaia token") { try await $0.tokens() }
+                if json { return Terminal.print(try Terminal.json(tokens.map(Self.document))) }
+                if tokens.isEmpty { return Terminal.print("there are no tokens; create one with: gaia token add") }
+                let rows = tokens.map { token -> [String] in
+                    [
+                        token.name, token.grants.map(\.description).joined(separator: " "),
+                        token.expiresAt?.iso8601 ?? "never", token.rate.map { "\($0)/s" } ?? "none",
+                        token.quota.map { "\($0)/day, \(token.requestsToday) used" } ?? "none", token.principal,
+                    ]
+                }
+                Terminal.print(Terminal.table(["token", "grants", "expires", "rate", "quota", "principal"], rows))
+            }
+        }
+
+        private static func document(_ token: StoredToken) -> JSONValue {
+            func number(_ value: Int64?) -> JSONValue { value.map { .number(Double($0)) } ?? .null }
+            return .object([
+                "name": .string(token.name), "principal": .string(token.principal),
+                "grants": .array(token.grants.map { .string($0.description) }),
+                "created_at": .string(token.createdAt.iso8601),
+                "expires_at": token.expiresAt.map { .string($0.iso8601) } ?? .null,
+                "rate_per_second": number(token.rate), "quota_per_day": number(token.quota),
+                "requests_today": number(token.quota.map { _ in token.requestsToday }),
+            ])
+        }
+    }
+
+    struct Rotate: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Give a token a new secret, and print it.",
+            discussion: "The token keeps its grants and all that it owns. If the old secret was stolen, use --keep 0s.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The token's name.") var name: String
+        @Option(duration: "How long the old secret stays valid.", in: Duration.zero...Duration.seconds(90 * 86_400))
+        var keep: Duration = .seconds(3_600)
+
+        func run() async throws {
+            try await report {
+                let secret = AccessSecret.random()
+                try await settings.load().withMigratedStore("gaia token") { store in
+                    try await store.change("rotate token", name) {
+                        try await store.rotateToken(name, secret: secret, keeping: keep)
+                    }
+                }
+                Terminal.print("\(secret)")
             }
         }
     }
 
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Remove an access token.",
-            discussion:
-                "Its workers or browsers are refused at once. Other workers get the jobs when the leases have ended.")
+            abstract: "Remove a token.",
+            discussion: "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The token's name.")
-        var name: String
+        @Argument(help: "The token's name.") var name: String
 
         func run() async throws {
             try await report {
-                guard
-                    try await settings.load().withMigratedStore("gaia token", { try await $0.removeAccessToken(name) })
-                else {
-                    throw ProcessFailure(.notFound, "there is no token '\(name)'; to see all: gaia token list")
+                try await settings.load().withMigratedStore("gaia token") { store in
+                    try await store.change("remove token", name) { try await store.removeToken(name) }
                 }
                 Terminal.print("the token \(name) was removed")
             }
         }
     }
+
+    struct Sign: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Print a JWT for a user, as your application would sign it.",
+            discussion: "It needs jwt.secret. The JWT is not stored; to end it early, use 'gaia token revoke'.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The user's id, for the claim sub.", transform: userID) var user: String
+        @OptionGroup var rights: GrantOptions
+        @Option(duration: "How long it is valid.", in: Duration.seconds(1)...Duration.ofOptions.upperBound)
+        var expires: Duration = .seconds(3_600)
+
+        func validate() throws { try rights.requireSome() }
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                let (jwt, grants) = (try loaded.jwt(), try rights.grants(loaded.features))
+                guard let secret = jwt.secret else {
+                    throw ConfigurationError("set jwt.secret (GAIA_JWT_SECRET) or jwt.secret_file, as for gaia web")
+                }
+                Terminal.print(
+                    "\(JWT.signed(user: user, grants: grants, lifetime: expires, secret: secret, settings: jwt))")
+            }
+        }
+    }
+
+    struct Revoke: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Refuse all JWTs that a user has got until now.",
+            discussion: "The user's requests and sockets end within seconds. JWTs with a later claim iat are valid.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Option(help: ArgumentHelp("The claim sub of the JWTs.", valueName: "id"), transform: userID) var user: String
+
+        func run() async throws {
+            try await report {
+                try await settings.load().withMigratedStore("gaia token") { store in
+                    // Activity must not keep the user's id.
+                    try await store.recordCommand("revoke JWTs", on: "a user") { try await store.revokeUser(user) }
+                }
+                Terminal.print("the JWTs that \(user) has got until now are refused")
+            }
+        }
+    }
 }
 
-/// Parses the name of a service that is not the fleet's own.
-private func serviceName(_ text: String) throws -> String {
-    if text.wholeMatch(of: #/[a-z][a-z0-9-]{0,62}/#.matchingSemantics(.unicodeScalar)) != nil, !text.hasPrefix("gaia-")
-    {
-        return text
+struct GrantOptions: ParsableArguments {
+    /// All grants of a token must fit into a header, as a JWT.
+    private static let bytesMax = 5_000
+
+    @Option(
+        help: ArgumentHelp("A right, such as enqueue:mail; can be repeated. See 'gaia help token'.", valueName: "grant"),
+        transform: { try Grant(parsing: $0) })
+    var grant: [Grant] = []
+    @Option(help: "A set of grants.") var role: TokenRole?
+
+    var isEmpty: Bool { grant.isEmpty && role == nil }
+
+    func requireSome() throws {
+        if isEmpty { throw ValidationError("give --grant or --role; 'gaia help token' lists the grants") }
     }
-    throw ValidationError(
-        "the name of a service must begin with a letter, and have at most 63 lower-case letters, digits and hyphens; it cannot begin with gaia-"
-    )
+
+    func grants(_ features: Features) throws -> [Grant] {
+        let kinds = features.grants
+        for one in grant {
+            try features.require("the grant \(one)") { $0.grants.contains { $0.name == one.kind } }
+            do { try kinds.check(one) } catch { throw ProcessFailure(.usage, "\(error)") }
+        }
+        guard grant.reduce(0, { $0 + $1.description.utf8.count + 1 }) <= Self.bytesMax else {
+            throw ProcessFailure(.usage, "the grants can have at most \(Self.bytesMax) bytes; use wider ones")
+        }
+        return (role.map(kinds.grants) ?? []) + grant
+    }
+}
+
+struct TokenLimitOptions: ParsableArguments {
+    @Option(duration: "How long the token is valid, from now.") var expires: Duration?
+    @Option(
+        help: ArgumentHelp("The most requests a second, such as 50/s, or none.", valueName: "N/s"),
+        transform: { try limit($0, per: "s") })
+    var rate: Int64?
+    @Option(
+        help: ArgumentHelp("The most requests a day (UTC), such as 100000/day, or none.", valueName: "N/day"),
+        transform: { try limit($0, per: "day") })
+    var quota: Int64?
+
+    var value: TokenLimits { TokenLimits(lifetime: expires, rate: rate, quota: quota) }
+
+    private static func limit(_ text: String, per unit: String) throws -> Int64 {
+        if text == "none" { return 0 }
+        let parts = text.split(separator: "/", omittingEmptySubsequences: false)
+        guard parts.count == 2, parts[1] == unit, let count = Int64(parts[0]), (1...1_000_000_000).contains(count) else {
+            throw ValidationError("write a number from 1 to 1000000000 and /\(unit), such as 50/\(unit); or none.")
+        }
+        return count
+    }
+}
+
+extension TokenRole: ExpressibleByArgument {}
+
+extension FleetStore {
+    /// - Parameter body: returns false if there is no such token.
+    fileprivate func change(_ verb: String, _ token: String, _ body: @Sendable () async throws -> Bool) async throws {
+        try await recordCommand(verb, on: token) {
+            guard try await body() else {
+                throw ProcessFailure(.notFound, "there is no token '\(token)'; to see all: gaia token list")
+            }
+        }
+    }
+}
+
+/// A name is part of the principal, which goes into headers and logs.
+private func tokenName(_ text: String) throws -> String {
+    if text.wholeMatch(of: #/[A-Za-z0-9._@-]{1,100}/#.matchingSemantics(.unicodeScalar)) != nil { return text }
+    throw ValidationError("The name of a token must have 1 to 100 letters, digits and characters of . _ @ -")
+}
+
+private func userID(_ text: String) throws -> String {
+    if let flaw = JWT.flaw(inUser: text) { throw ValidationError(flaw) }
+    return text
 }

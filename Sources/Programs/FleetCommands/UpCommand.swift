@@ -17,7 +17,7 @@ struct UpCommand: AsyncParsableCommand {
         commandName: "up",
         abstract: "Run a dispatcher, a worker, the HTTP API and what the features add in one process, for development.",
         discussion: """
-            Migrates the schema first. To start a private RabbitMQ and PostgreSQL as well, run './gaia up' in a checkout of the \
+            Migrates the schema first, and prints a new secret for the admin token gaia-up. To start a private RabbitMQ and PostgreSQL as well, run './gaia up' in a checkout of the \
             sources.
             """)
 
@@ -34,7 +34,15 @@ extension FleetConfiguration {
     /// - Parameter introduction: printed when all are ready.
     package func runAll(saying introduction: [PrintableText] = ["In another terminal:"]) async throws {
         let configuration = try dispatcher(name: nil)
-        let steps = try await withStore("gaia up") { try await $0.migrate(features.schemas) }
+        let token = AccessSecret.random()
+        let steps = try await withStore("gaia up") { store in
+            let steps = try await store.migrate(features.schemas)
+            // A rotation keeps the principal, and so what the token has stored in earlier runs.
+            if try await store.addToken("gaia-up", secret: token, grants: [.all]) == nil {
+                try await store.rotateToken("gaia-up", secret: token, keeping: .seconds(3_600))
+            }
+            return steps
+        }
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + introduction,
             last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 3)
@@ -45,22 +53,21 @@ extension FleetConfiguration {
             dispatcherStart.ready()
             ready.partIsReady()
         }
-        let http = try settings(HTTPSettings.self)
-        let token = http.token == nil && http.tokenFile == nil ? AccessSecret.random() : nil
-        var server = try self.http(name: nil, listen: "127.0.0.1:0", token: token)
+        var server = try self.http(name: nil, listen: "127.0.0.1:0")
+        let madeSecret = server.jwt.secret == nil ? AccessSecret.random(prefix: "") : nil
+        server.jwt.secret = server.jwt.secret ?? madeSecret
         server.isDevelopment = true
         let hasPage = try site(server).hasStartPage
         let web = try self.web(server, registry) {
             webStart.ready(on: $0)
-            let address = $0.description
-            let urls: [PrintableText] = features.on.flatMap(\.webURLVariables).map {
-                "  export \($0)='http://\(address)'"
-            }
-            let page: PrintableText = "In a browser: http://\($0.description)/\(token.map { "#token=" + $0 } ?? "")"
-            let pages: [PrintableText] = hasPage ? [page] : []
-            ready.partIsReady(adding: urls + (token.map { ["  export GAIA_HTTP_TOKEN='\($0)'"] } ?? []) + pages)
+            let url = "http://\($0.description)"
+            let variables =
+                (["GAIA_URL"] + features.on.flatMap(\.webURLVariables)).map { ($0, url) } + [("GAIA_TOKEN", token)]
+                + (madeSecret.map { [("GAIA_JWT_SECRET", $0)] } ?? [])
+            let exports: [PrintableText] = variables.map { "  export \($0)='\($1)'" }
+            ready.partIsReady(adding: exports + (hasPage ? ["In a browser: \(url)/#token=\(token)"] : []))
         }
-        let fleet = DevelopmentFleet(settings: self, token: server.token, monitor: monitor, banner: ready)
+        let fleet = DevelopmentFleet(settings: self, jwt: server.jwt, monitor: monitor, banner: ready)
         var added: [any Service] = []
         for feature in features.on { added += try await feature.services(in: fleet) }
         try await withHandlers(registry) { definitions, subsystems in

@@ -14,7 +14,7 @@ struct WebCommand: AsyncParsableCommand {
         commandName: "web",
         abstract: "Serve the HTTP APIs and the pages of the features.",
         discussion: """
-            It listens on http.listen (default \(HTTPSettings.listenDefault)) and needs http.token. It keeps no state: start \
+            It listens on http.listen (default \(HTTPSettings.listenDefault)). It keeps no state: start \
             several behind a load balancer, and stop or kill any of them.
             """)
 

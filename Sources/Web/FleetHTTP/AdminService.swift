@@ -21,17 +21,17 @@ import ServiceLifecycle
 package final class AdminService: Service {
     package struct Configuration: Sendable {
         package var address: HTTPAddress
-        /// Required if the address can be reached from other machines.
-        package var token: BearerToken?
+        /// Any of them is valid. One is required if the address can be reached from other machines.
+        package var tokens: [BearerToken]
         /// The name of the process in tables and logs.
         package var name: String
         /// The kind of process, such as `worker`.
         package var kind: String
         package var version: String
 
-        package init(address: HTTPAddress, token: BearerToken?, name: String, kind: String, version: String) {
+        package init(address: HTTPAddress, tokens: [BearerToken], name: String, kind: String, version: String) {
             self.address = address
-            self.token = token
+            self.tokens = tokens
             self.name = name
             self.kind = kind
             self.version = version
@@ -159,7 +159,8 @@ package final class AdminService: Service {
     }
 
     private func refusal(_ request: Request) -> Response? {
-        guard let token = configuration.token, token.verdict(on: request.headers) != .valid else { return nil }
+        let tokens = configuration.tokens
+        if tokens.isEmpty || tokens.contains(where: { $0.isPresented(in: request.headers) }) { return nil }
         var response = Self.text(
             .unauthorized, "send the token of admin.token or admin.token_file: Authorization: Bearer …\n")
         response.headers[.wwwAuthenticate] = "Bearer"

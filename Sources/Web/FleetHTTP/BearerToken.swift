@@ -1,8 +1,8 @@
 import HTTPTypes
 
-/// The secret that clients must send.
+/// The secret that clients of the server for health and metrics must send.
 package struct BearerToken: Sendable, CustomStringConvertible {
-    package let bytes: [UInt8]
+    private let bytes: [UInt8]
 
     /// Shorter tokens could be guessed.
     package static let bytesMin = 16
@@ -24,16 +24,9 @@ package struct BearerToken: Sendable, CustomStringConvertible {
         }
     }
 
-    /// The result of checking the header `Authorization` (RFC 6750, section 2.1).
-    package enum Verdict {
-        case valid, missing, malformed, wrong
-    }
-
-    package func verdict(on headers: HTTPFields) -> Verdict {
-        guard let secret = Self.presented(in: headers) else {
-            return headers.contains(.authorization) ? .malformed : .missing
-        }
-        return matches(Array(secret.utf8)) ? .valid : .wrong
+    /// Whether the header `Authorization` has this token (RFC 6750, section 2.1).
+    package func isPresented(in headers: HTTPFields) -> Bool {
+        Self.presented(in: headers).map { matches(Array($0.utf8)) } ?? false
     }
 
     /// The secret that a client has sent; nil if the header is missing or malformed.

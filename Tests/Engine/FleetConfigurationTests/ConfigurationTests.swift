@@ -79,8 +79,7 @@ struct ConfigurationTests {
             #expect(api.connections == 1_000)
             #expect(api.connectionsPerHost == 256)
             #expect(api.responseBytesMax == 256 << 10)
-            #expect(http.listen == nil && http.token == nil)
-            #expect(http.tokenFile == nil)
+            #expect(http.listen == nil)
             #expect((http.connectionsMax, http.waitsMax) == (4_000, 1_000))
             #expect(http.waitMax == .seconds(60) && http.bodyBytesMax == 4 << 20)
             #expect(configuration.logLevel == .info)
@@ -108,7 +107,7 @@ struct ConfigurationTests {
             limits: {payload_bytes: 10, output_bytes: 20}
             api: {connections: 5, connections_per_host: 2, response_bytes: 0}
             http:
-              {listen: "[::1]:80", token: t, token_file: /f, connections: 3, waits: 4, wait_ms: 5, body_bytes: 1024}
+              {listen: "[::1]:80", connections: 3, waits: 4, wait_ms: 5, body_bytes: 1024}
             log: {level: debug}
             """)
         let worker = try configuration.settings(WorkerSettings.self)
@@ -132,8 +131,7 @@ struct ConfigurationTests {
         #expect((configuration.shared.payloadBytesMax, configuration.shared.outputBytesMax) == (10, 20))
         #expect((api.connections, api.connectionsPerHost) == (5, 2))
         #expect(api.responseBytesMax == 0)
-        #expect(http.listen == "[::1]:80" && http.token == "t")
-        #expect(http.tokenFile == "/f")
+        #expect(http.listen == "[::1]:80")
         #expect((http.connectionsMax, http.waitsMax) == (3, 4))
         #expect(http.waitMax == .milliseconds(5) && http.bodyBytesMax == 1_024)
         #expect(configuration.logLevel == .debug)

@@ -240,7 +240,6 @@ struct PrometheusTests {
             "gateway", "gateway",
             [
                 "GAIA_GATEWAY_LISTEN": listen, "GAIA_GATEWAY_STATS_LISTEN": statistics,
-                "GAIA_HTTP_TOKEN": UUID().uuidString,
             ])
         let result: Result<Void, any Error>
         do {

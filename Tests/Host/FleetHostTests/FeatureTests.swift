@@ -122,10 +122,9 @@ struct FeatureTests {
                 try await bare.refuse("subsystem", "remove", subsystem, saying: "cannot be removed")
                 try await bare.refuse("enqueue", "--type", "\(subsystem).any.v1", saying: "features.off")
             }
-            if let role = Self.all.flatMap(\.roles).first {
-                try await bare.refuse("token", "add", "a", "--role", role.role.rawValue, saying: "features.off")
+            for kind in Self.all.flatMap(\.grants) {
+                try await bare.refuse("token", "add", "a", "--grant", "\(kind.whole)", saying: "features.off")
             }
-            try await bare.refuse("token", "add", "a", "--service", "shop", saying: "features.off")
             try await Commands(place, off: Self.withDependents("jobs-api"))
                 .refuse("route", "add", "/a", "--job", "gaia.noop.v1", saying: "features.off")
         }

@@ -60,10 +60,10 @@ struct HealthyTests {
                 ).topology)
             let settings = [
                 "GAIA_AMQP_URL": try deployment.guarded.url(.web), "GAIA_DATABASE_URL": try deployment.roles.url(.web),
-                "GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": "a-token-for-tests-only",
+                "GAIA_HTTP_LISTEN": "127.0.0.1:0",
             ]
             let token = try await Program.run(
-                try Program.gaia, ["token", "add", "t", "--subsystem", "session"], environment: settings)
+                try Program.gaia, ["token", "add", "t", "--grant", "work:session"], environment: settings)
             let secret = String(try #require(token.output.firstMatch(of: /gaia_[0-9a-f]{64}/)).0)
             try await ProgramGroup.use(environment: settings) { programs in
                 // A subsystem whose queues nobody has declared must not hold up the others.

@@ -66,7 +66,7 @@ package enum Program {
 /// The processes of one test. Those that still run at its end are killed.
 package final class ProgramGroup: Sendable {
     private let children = Mutex<[ChildProcess]>([])
-    private let environment: [String: String]
+    package let environment: [String: String]
 
     /// - Parameter environment: the settings for every process.
     package static func use<Value>(

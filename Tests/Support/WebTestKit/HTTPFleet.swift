@@ -4,6 +4,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStack
+import FleetStore
 import FleetTestKit
 import FleetWeb
 import Glibc
@@ -20,9 +21,27 @@ package struct HTTPFleet: Sendable {
     /// The servers and their addresses.
     package let servers: [(process: ChildProcess, url: String)]
 
-    package static let token = "a-token-for-tests-only"
+    /// The secret of the token `test-admin`, which has all grants.
+    package static let token = "gaia_a-token-for-tests-only"
+    package static let jwtSecret = "a-secret-that-signs-the-tokens-of-tests"
 
-    package static let listening = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": token]
+    package static let listening = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_JWT_SECRET": jwtSecret]
+
+    /// A JWT that is valid for an hour.
+    package static func jwt(_ user: String, _ grants: String...) -> String { jwt(user, grants) }
+
+    package static func jwt(_ user: String, _ grants: [String], lifetime: Duration = noTimeLimit) -> String {
+        JWT.signed(user: user, grants: grants.map { Grant($0) }, lifetime: lifetime, secret: jwtSecret)
+    }
+
+    /// - Returns: its secret.
+    package func addToken(_ name: String, _ grants: String...) async throws -> String {
+        try await addToken(name, grants)
+    }
+
+    package func addToken(_ name: String, _ grants: [String]) async throws -> String {
+        try await fleet.store.addTestToken(name, grants)
+    }
 
     package static func use(
         servers: Int = 1, workers: Int = 1, definitions: [JobDefinition] = [], pulled: [String] = [],
@@ -55,6 +74,8 @@ package struct HTTPFleet: Sendable {
         guard try await child.awaitOutput(containing: words, within: testTimeout) else {
             throw WaitTimeout("\(name) did not start to listen: \(child.capturedOutput)")
         }
+        let database = try PostgresConfiguration(url: programs.environment["GAIA_DATABASE_URL"] ?? "")
+        try await withPool(database) { try await FleetStore(pool: $0).addTestToken() }
         let line = child.capturedOutput.split(separator: "\n").first { $0.contains(words) } ?? ""
         let address = line.split(separator: " ").last ?? ""
         return (child, "http://\(address)")
@@ -80,6 +101,21 @@ package struct HTTPFleet: Sendable {
             let statement = PostgresStatement(name: "count-\(table)", sql: "select count(*) from gaia.\(table)")
             return Int(try await pool.execute(statement).first?.get(0, as: Int64.self) ?? 0)
         }
+    }
+}
+
+extension FleetStore {
+    /// Makes ``HTTPFleet/token`` valid.
+    package func addTestToken() async throws {
+        try await addToken("test-admin", secret: HTTPFleet.token, grants: [.all])
+    }
+
+    /// - Returns: its secret.
+    package func addTestToken(_ name: String, _ grants: [String], limits: TokenLimits = TokenLimits()) async throws -> String {
+        let secret = AccessSecret.random()
+        let id = try await addToken(name, secret: secret, grants: grants.map { try Grant(parsing: $0) }, limits: limits)
+        guard id != nil else { throw WaitTimeout("a free name: there is already a token \(name)") }
+        return secret
     }
 }
 
@@ -171,22 +207,28 @@ package enum RawHTTP {
 
 /// The HTTP API in this process, with limits for the test.
 package enum HTTPInProcess {
-    /// - Parameter parts: nil for those of all features.
+    /// - Parameters:
+    ///   - parts: nil for those of all features.
+    ///   - routes: gets the routes of the parts.
     package static func use(
-        _ place: Isolated, parts: [any WebPart]? = nil, configure: (inout HTTPConfiguration) -> Void = { _ in },
+        _ place: Isolated, parts: [any WebPart]? = nil, routes: ObservedValue<[RouteSummary]>? = nil, configure: (inout HTTPConfiguration) -> Void = { _ in },
         isolation: isolated (any Actor)? = #isolation, _ body: (HTTPAddress) async throws -> Void
     ) async throws {
         var configuration = HTTPConfiguration(
-            address: HTTPAddress(host: "127.0.0.1", port: 0), token: try BearerToken(HTTPFleet.token), amqp: place.amqp,
+            address: HTTPAddress(host: "127.0.0.1", port: 0), amqp: place.amqp,
             database: place.database, name: "in-process")
         configuration.awaitsServers = false
         configuration.backendTimeout = testTimeout
+        configuration.grants = Features.standard.grants
+        configuration.jwt.secret = HTTPFleet.jwtSecret
         configure(&configuration)
+        try await place.withStore { try await $0.addTestToken() }
         let address = ObservedValue<HTTPAddress?>(nil)
         let service = try HTTPService(
             configuration, settings: Features.standard.load([:]), logger: testLogger,
             parts: parts?.map { part in { _ in part } } ?? Features.standard.webParts
         ) { bound in address.update { $0 = bound } }
+        routes?.update { $0 = service.routes }
         var logger = testLogger
         logger.logLevel = .critical
         let group = ServiceGroup(

@@ -1,5 +1,6 @@
 import FleetStack
 import FleetTestKit
+import FleetWeb
 import Foundation
 import TestSupport
 import Testing
@@ -13,27 +14,18 @@ struct HTTPAPIStartTests {
     private static let secret = "not-to-be-shown-anywhere"
 
     @Test(
-        "If a setting is missing or wrong, gaia web ends and names it, without printing the token",
+        "If a setting is wrong, gaia web ends and names it, without printing a secret",
         arguments: [
-            (["GAIA_HTTP_LISTEN": "127.0.0.1:0"], "http.token (GAIA_HTTP_TOKEN)"),
-            (["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": "fifteen-letters"], "at least 16"),
-            (["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": "\(secret) and blanks"], "without spaces"),
-            (["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": "\(secret)ü"], "visible ASCII"),
-            (["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN_FILE": "/nowhere/token"], "/nowhere/token"),
-            (
-                [
-                    "GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": secret,
-                    "GAIA_HTTP_TOKEN_FILE": "/nowhere/token",
-                ],
-                "remove one of them"
-            ),
-            (["GAIA_HTTP_LISTEN": "8080", "GAIA_HTTP_TOKEN": secret], "'8080' is not an address"),
-            (
-                ["GAIA_HTTP_LISTEN": "127.0.0.1:99999", "GAIA_HTTP_TOKEN": secret],
-                "'127.0.0.1:99999' is not an address"
-            ),
-            (["GAIA_HTTP_LISTEN": "::1:80", "GAIA_HTTP_TOKEN": secret], "'::1:80' is not an address"),
-            (["GAIA_HTTP_LISTEN": ":80", "GAIA_HTTP_TOKEN": secret], "':80' is not an address"),
+            (["GAIA_JWT_SECRET": secret], "at least 32"),
+            (["GAIA_JWT_PREVIOUS_SECRET_FILE": "/nowhere/secret"], "/nowhere/secret"),
+            (["GAIA_JWT_SECRET": secret, "GAIA_JWT_SECRET_FILE": "/nowhere/secret"], "remove one of them"),
+            (["GAIA_JWT_JWKS_URL": "http://login.example.org/keys"], "https://"),
+            (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_TOKEN": "fifteen-letters"], "at least 16"),
+            (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_PREVIOUS_TOKEN": "\(secret) and blanks"], "without spaces"),
+            (["GAIA_HTTP_LISTEN": "8080"], "'8080' is not an address"),
+            (["GAIA_HTTP_LISTEN": "127.0.0.1:99999"], "'127.0.0.1:99999' is not an address"),
+            (["GAIA_HTTP_LISTEN": "::1:80"], "'::1:80' is not an address"),
+            (["GAIA_HTTP_LISTEN": ":80"], "':80' is not an address"),
             (["GAIA_HTTP_WAITS": "0"], "http.waits is '0'"),
         ])
     func wrong(settings: [String: String], named: String) async throws {
@@ -59,45 +51,37 @@ struct HTTPAPIStartTests {
                 let run = try await Program.run(
                     try Program.gaia, ["web"],
                     environment: fleet.fleet.place.environment.merging(
-                        ["GAIA_HTTP_LISTEN": address, "GAIA_HTTP_TOKEN": Self.secret]) { $1 })
+                        ["GAIA_HTTP_LISTEN": address]) { $1 })
                 #expect(run.status == .exited(status), "\(run.output)")
                 #expect(run.output.contains(address) && run.output.contains(words), "\(run.output)")
-                #expect(run.output.contains("GAIA_HTTP_LISTEN") && !run.output.contains(Self.secret))
+                #expect(run.output.contains("GAIA_HTTP_LISTEN"))
             }
             #expect(try await fleet.get("/healthz").status == 200)
         }
     }
 
-    @Test("The token can be in a file, and a worker needs none")
-    func file() async throws {
-        let path = temporaryDirectory("token")
-        try Data("\(HTTPFleet.token)\n".utf8).write(to: URL(fileURLWithPath: path))
-        defer { try? FileManager.default.removeItem(atPath: path) }
-        try await TestFleet.use(workers: 0) { fleet in
-            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                let settings = ["GAIA_HTTP_TOKEN": "", "GAIA_HTTP_TOKEN_FILE": path]
-                let web = try await HTTPFleet.serve(programs, "from-file", settings)
-                try await HTTPClient.use { http in
-                    #expect(try await http.send("GET", web.url + "/v1/schedules").status == 200)
-                    let wrong = try await http.send(
-                        "GET", web.url + "/v1/schedules", authorization: "Bearer \(path)")
-                    #expect(wrong.isProblem(401))
-                }
-                let worker = try await programs.serve("worker", "worker", ["GAIA_HTTP_LISTEN": "127.0.0.1:0"])
-                #expect(!worker.capturedOutput.contains("http listens"))
-            }
-        }
-    }
-
-    @Test("gaia up also serves the API")
+    @Test("gaia up prints an address, an admin token and a secret for JWTs. The token keeps its principal in the next run")
     func up() async throws {
         try await Isolated.use { place in
-            let child = try Program.start(
-                try Program.gaia, ["up"], environment: place.environment.merging(HTTPFleet.listening) { $1 })
-            let didListen = try await child.awaitOutput(
-                containing: "http listens on 127.0.0.1:", within: testTimeout)
-            #expect(didListen, "\(child.capturedOutput)")
-            #expect(try await child.stop(grace: testTimeout) == .exited(0), "\(child.capturedOutput)")
+            var principals: Set<String> = []
+            for _ in 1...2 {
+                let child = try Program.start(try Program.gaia, ["up"], environment: place.environment)
+                #expect(try await child.awaitOutput(containing: "Try: ", within: testTimeout), "\(child.capturedOutput)")
+                let lines = child.capturedOutput.matches(of: /export (\w+)='(.*)'/)
+                let printed = Dictionary(lines.map { (String($0.1), String($0.2)) }) { $1 }
+                let jwt = JWT.signed(
+                    user: "ada", grants: [], lifetime: noTimeLimit, secret: printed["GAIA_JWT_SECRET"] ?? "")
+                try await HTTPClient.use { http in
+                    for (token, status) in [(printed["GAIA_TOKEN"] ?? "", 200), (jwt, 403)] {
+                        let answer = try await http.send(
+                            "GET", "\(printed["GAIA_URL"] ?? "")/v1/schedules", authorization: "Bearer \(token)")
+                        #expect(answer.status == status, "\(answer)")
+                    }
+                }
+                #expect(try await child.stop(grace: testTimeout) == .exited(0), "\(child.capturedOutput)")
+                principals.formUnion(try await place.withStore { try await $0.tokens().map(\.principal) })
+            }
+            #expect(principals.count == 1)
         }
     }
 

@@ -1,4 +1,3 @@
-import FleetStore
 import FleetTestKit
 import FleetWeb
 import HTTPTypes
@@ -8,54 +7,33 @@ import WebTestKit
 
 @Suite("Route groups", .timeLimit(.minutes(30)))
 struct RouteGroupTests {
-    private static func group(_ prefix: String, _ credential: Credential) -> RouteGroup {
+    private static func group(_ prefix: String, _ needs: Need) -> RouteGroup {
         RouteGroup(
-            prefix, credential: credential,
-            [Route(.get, "notes/{name}") { .json(.ok, Array("[\($0.parameter("name"))]".utf8)) }])
+            prefix, [Route(.get, "notes/{name}", needs: needs) { .json(.ok, Array("[\($0.parameter("name"))]".utf8)) }])
     }
 
-    private static let routes = Routes(
-        group("/anyone", .anyone), group("/http", .httpToken), group("/access", .accessToken),
-        group("/either", .either),
-        group(
-            "/http/custom",
-            .custom { request, _ in
-                if request.headers[.authorization] != "Bearer custom" { throw Problem.unauthorized("no") }
-            }))
+    private static let routes = Routes(group("/anyone", .anyone), group("/http", .grant(.view)))
 
-    @Test("A group admits only its credential, and checks it before the path, the method and the query")
-    func credentials() async throws {
+    @Test("The token is checked before the path and the method, and the grant before the query")
+    func order() async throws {
+        // The statuses without a token, with a wrong one, without the grant, and with it.
+        let tokens = [nil, "wrong", HTTPFleet.jwt("ada"), HTTPFleet.token]
+        let requests = [
+            ("GET", "/http/notes/a", [401, 401, 403, 200]), ("GET", "/http/notes/a?b=c", [401, 401, 403, 400]),
+            ("DELETE", "/http/notes/a", [401, 401, 405, 405]), ("GET", "/http/notes", [401, 401, 404, 404]),
+            ("GET", "/http//notes/a", [401, 401, 404, 404]), ("GET", "/http/notes/a/", [401, 401, 404, 404]),
+            ("GET", "/anyone/notes/a", [200, 200, 200, 200]), ("DELETE", "/anyone/notes/a", [405, 405, 405, 405]),
+            ("GET", "/anyone/notes", [401, 401, 404, 404]),
+        ]
         try await Isolated.use { place in
-            let access = AccessSecret.random()
-            try await place.withStore { store in
-                _ = try await store.addAccessToken(
-                    "test", hash: AccessSecret.hash(access), subsystems: [], worker: nil, services: ["test"])
-            }
-            let owner = HTTPFleet.token
-            let secrets = [nil, "wrong", owner, access, "custom"]
-            let admitted: [String: [String?]] = [
-                "/anyone": secrets, "/http": [owner], "/access": [access], "/either": [owner, access],
-                "/http/custom": ["custom"],
-            ]
-            let requests = [
-                ("GET", "/notes/a", 200), ("DELETE", "/notes/a", 405), ("GET", "/notes/a?b=c", 400),
-                ("GET", "/notes", 404), ("GET", "//notes/a", 404), ("GET", "/notes/a/", 404),
-            ]
             try await HTTPInProcess.use(place, parts: [Self.routes], configure: { _ in }) { address in
                 try await HTTPClient.use { http in
-                    for (prefix, known) in admitted {
-                        for secret in secrets {
-                            for (method, path, status) in requests {
-                                let answer = try await http.send(
-                                    method, "http://\(address)\(prefix)\(path)",
-                                    authorization: secret.map { "Bearer \($0)" })
-                                // Only the owner can learn that a path does not exist outside a guarded group.
-                                let isAdmitted =
-                                    prefix == "/anyone" && status == 404 ? secret == owner : known.contains(secret)
-                                #expect(
-                                    answer.status == (isAdmitted ? status : 401),
-                                    "\(method) \(prefix)\(path) \(secret ?? "-")")
-                            }
+                    for (method, path, statuses) in requests {
+                        for (token, status) in zip(tokens, statuses) {
+                            let answer = try await http.send(
+                                method, "http://\(address)\(path)", authorization: token.map { "Bearer \($0)" })
+                            #expect(answer.status == status, "\(method) \(path) \(token ?? "-")")
+                            #expect(status == 200 || answer.json["code"]?.string != nil, "\(answer)")
                         }
                     }
                 }

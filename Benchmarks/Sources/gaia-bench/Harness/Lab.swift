@@ -24,8 +24,10 @@ struct Lab: Sendable {
 
     /// After this time without progress, a benchmark fails.
     static let stall: Duration = .seconds(60)
-    /// The setting `http.token`.
+    /// The secret of an admin token.
     static let httpToken = AccessSecret.random()
+    /// The setting `jwt.secret`.
+    static let jwtSecret = AccessSecret.random(prefix: "")
     /// Enough slots for a worker to reach its highest rate of no-op jobs.
     static let manySlots = ["GAIA_WORKER_SLOTS_GAIA": "1000"]
     /// The queue of no-op jobs.
@@ -37,7 +39,7 @@ struct Lab: Sendable {
         _ report: Report, settings: [String: String] = [:], management: Bool = false, databasePrefix: String? = nil,
         _ body: @Sendable (Lab) async throws -> Void
     ) async throws {
-        let settings = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_HTTP_TOKEN": httpToken].merging(settings) { $1 }
+        let settings = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_JWT_SECRET": jwtSecret].merging(settings) { $1 }
         try await withBenchStack(management: management, databasePrefix: databasePrefix, settings: settings) {
             _, fleet, stack in
             try await connect(report, stack, fleet, settings, body)
@@ -62,6 +64,7 @@ struct Lab: Sendable {
         }
         try await configuration.withStore("gaia bench", statementTimeout: .seconds(3_600)) { store in
             try await store.migrate(configuration.features.schemas)
+            try await store.addToken("bench-admin", secret: httpToken, grants: [.all])
             try await report.describeMachine(stack, store)
             let producer = JobProducer(amqp, logger: configuration.logger)
             async let publishing: Void = producer.run()

@@ -5,7 +5,7 @@ import DevTools
 import FleetLab
 import FleetWeb
 
-/// Sends requests to `gaia web` with the HTTP token.
+/// Sends requests to `gaia web` with an admin token.
 struct WebClient: Sendable {
     let port: Int
     let curl: CurlMulti

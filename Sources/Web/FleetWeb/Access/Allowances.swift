@@ -57,18 +57,16 @@ final class Allowances: Sendable {
 
     /// Adds the new requests to the ledger. If that fails, the next call sends them again.
     func store(in store: FleetStore) async throws {
-        let (day, counts) = state.withLock { ($0.day, Array($0.unstored)) }
+        let (day, counts) = state.withLock { ($0.day, exchange(&$0.unstored, with: [:])) }
         if counts.isEmpty { return }
-        let rows = try await store.pool.execute(
-            SQL.usageAdd, [.int64(day), .textArray(counts.map(\.key)), .int64Array(counts.map(\.value))])
-        state.withLock { state in
-            guard state.day == day else { return }
-            for (principal, count) in counts {
-                let rest = state.unstored[principal, default: 0] - count
-                state.unstored[principal] = rest > 0 ? rest : nil
-            }
+        do {
+            let rows = try await store.pool.execute(
+                SQL.usageAdd, [.int64(day), .textArray(Array(counts.keys)), .int64Array(Array(counts.values))])
+            note(try rows.map { (try $0.get(0), try $0.get(1)) }, on: day)
+        } catch {
+            state.withLock { if $0.day == day { $0.unstored.merge(counts, uniquingKeysWith: +) } }
+            throw error
         }
-        note(try rows.map { (try $0.get(0), try $0.get(1)) }, on: day)
     }
 
     /// Days since 1970.
