@@ -442,8 +442,8 @@ let package = Package(
             process + [
                 "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
                 "GAIAFleetMonitoring", "FleetObservability", "FleetTracing", "FleetWeb", "FleetProfiler", "FleetWorker",
-                "CLinux", arguments, tracing,
-            ]),
+                "CLinux", "CurlClient", "Digests", arguments, tracing,
+            ] + hummingbird),
 
         host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
 

@@ -17,6 +17,8 @@ package struct DispatcherConfiguration: Sendable {
     package var shared = SharedSettings()
     /// It waits until the database has these.
     package var schemas: [Schema] = [.engine]
+    /// For the jobs of enqueue requests.
+    package var jobCheck = JobCheck()
     /// Creates the duties that the leader has besides those of the engine.
     package var duties: @Sendable (DutyContext) throws -> [any Duty] = { _ in [] }
 

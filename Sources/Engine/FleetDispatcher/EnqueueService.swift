@@ -12,7 +12,7 @@ import Tracing
 ///
 /// ```json
 /// {"jobs": [{"key": "a", "type": "api.request.v1", "status": "queued"},
-///           {"key": "b", "type": "api.request.v1", "status": "invalid", "message": "…"}]}
+///           {"key": "b", "type": "api.request.v1", "status": "invalid", "code": "invalid_job", "message": "…"}]}
 /// ```
 ///
 /// `status` is one of ``EnqueueResult/Status``; ``Enqueuer`` decides it. A request is acknowledged after everything in the answer
@@ -31,11 +31,11 @@ final class EnqueueService: Sendable {
 
     init(
         store: FleetStore, publisher: AMQPPublisher, consumer: AMQPConsumer, name: String, payloadBytesMax: Int,
-        metrics: RequestMetrics, logger: Logger
+        check: JobCheck, metrics: RequestMetrics, logger: Logger
     ) {
         self.metrics = metrics
         enqueuer = Enqueuer(
-            store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, patience: Self.patience)
+            store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check, patience: Self.patience)
         self.publisher = publisher
         self.consumer = consumer
         self.name = name

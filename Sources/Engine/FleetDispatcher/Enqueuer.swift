@@ -34,21 +34,35 @@ package struct EnqueueResult: Sendable, Equatable {
     /// The next tick of a schedule, as ISO 8601 in UTC.
     package fileprivate(set) var nextAt: String?
 
-    /// Whether the job is stored in the broker or the ledger.
-    package var isSafe: Bool {
+    package init(key: String, type: String, status: Status, message: String? = nil) {
+        (self.key, self.type, self.status, self.message) = (key, type, status, message)
+    }
+
+    /// The answer for a job that could not be read.
+    package init(_ error: InvalidJobDocument) { self.init(key: "", type: "", status: .invalid, message: error.description) }
+
+    /// Why the job was refused, for programs. Nil if it was not.
+    package var code: String? {
         switch status {
-        case .queued, .scheduled, .duplicate: true
-        case .conflict, .invalid, .failed, .unknown: false
+        case .queued, .scheduled, .duplicate: nil
+        case .conflict: "key_conflict"
+        case .invalid: "invalid_job"
+        case .failed: "not_enqueued"
+        case .unknown: "not_confirmed"
         }
     }
 
-    /// JSON text of one object.
+    /// Whether the job is stored in the broker or the ledger.
+    package var isSafe: Bool { code == nil }
+
+    /// JSON text of one object, the same over AMQP, over HTTP and from commands.
     package var document: String {
         var json = JSONWriter()
         json.beginObject()
         json.member("key", key)
         json.member("type", type)
         json.member("status", status.rawValue)
+        if let code { json.member("code", code) }
         if let message { json.member("message", message) }
         if let nextAt { json.member("next_at", nextAt) }
         json.endObject()
@@ -85,27 +99,40 @@ package struct Enqueuer: Sendable {
 
     /// - Parameter patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
     ///   time limit for the broker.
-    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, patience: Duration) {
+    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, check: JobCheck, patience: Duration) {
         self.store = store
         self.publisher = publisher
         self.payloadBytesMax = payloadBytesMax
         self.patience = patience
-        known = KnownTypesCache(store: store)
+        known = KnownTypesCache(store: store, check: check)
     }
 
     /// Reads the known job types, so that requests can be served while the database is unreachable.
     func readTypes() async throws { try await known.refresh() }
+
+    /// Checks the payloads of these types with their own code, and not only against their schemas.
+    package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
+
+    /// Why ``JobCheck`` refuses a job, for those who store it themselves. Nil if it does not.
+    package func refusal(of document: JobDocument) async throws -> String? {
+        _ = try await known.types(for: [], toleratesAge: false)
+        return await refusals(of: [document])[0]
+    }
+
+    private func refusals(of documents: [JobDocument]) async -> [String?] {
+        // Without the database, the schema that was last read decides.
+        await known.check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? [] }
+    }
 
     private typealias Entry = (line: Int, document: JobDocument)
 
     /// - Parameters:
     ///   - producer: the sender, which is stored with the jobs.
     ///   - traceparent: the trace context of the request, for the jobs that have none.
-    ///   - refused: subsystems whose jobs are invalid although the ledger may know their types, each with the reason.
     /// - Returns: a result for each job, in the same order.
     package func enqueue(
         _ jobs: [Result<JobDocument, InvalidJobDocument>], producer: String?, traceparent: String? = nil,
-        repeats: Repeats, refusing refused: [String: String] = [:]
+        repeats: Repeats
     ) async -> [EnqueueResult] {
         var lines: [EnqueueResult] = []
         var (now, later, schedules): ([Entry], [Entry], [Entry]) = ([], [], [])
@@ -113,10 +140,11 @@ package struct Enqueuer: Sendable {
         var dependencies = RequestDependencies(jobs.map { try? $0.get() })
         let end = ContinuousClock.now + patience
         let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
+        var flaws = await self.refusals(of: jobs.compactMap { try? $0.get() })[...]
         for (index, element) in jobs.enumerated() {
             switch element {
             case .failure(let error):
-                lines.append(EnqueueResult(key: "", type: "", status: .invalid, message: error.description))
+                lines.append(EnqueueResult(error))
             case .success(let document):
                 var line = EnqueueResult(key: document.job.key, type: document.job.type.name, status: .queued)
                 let entry = (
@@ -126,13 +154,14 @@ package struct Enqueuer: Sendable {
                         $0.traceparent = $0.traceparent ?? traceparent
                     }
                 )
+                let flaw = flaws.removeFirst()
                 if document.job.payload.count > payloadBytesMax {
                     line.status = .invalid
                     line.message =
                         "the payload has \(document.job.payload.count) bytes, but at most \(payloadBytesMax) are allowed"
-                } else if !refused.isEmpty, let reason = refused[document.job.type.subsystem] {
+                } else if let flaw {
                     line.status = .invalid
-                    line.message = reason
+                    line.message = flaw
                 } else if let refusal = refusals[document.job.type] {
                     line.status = refusal.status
                     line.message = refusal.message

@@ -6,11 +6,20 @@ import Synchronization
 final class KnownTypesCache: Sendable {
     private let store: FleetStore
     private let state = Mutex<(types: KnownTypes, readAt: ContinuousClock.Instant)?>(nil)
+    private let checking: Mutex<(check: JobCheck, readAt: ContinuousClock.Instant?)>
 
     /// How long a removed type can still be accepted.
     static let lifetime: Duration = .seconds(10)
 
-    init(store: FleetStore) { self.store = store }
+    init(store: FleetStore, check: JobCheck) {
+        self.store = store
+        checking = Mutex((check, nil))
+    }
+
+    /// With the schemas as they were last read.
+    var check: JobCheck { checking.withLock { $0.check } }
+
+    func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
 
     /// The types as they were last read, however long ago.
     var last: KnownTypes { state.withLock { $0?.types } ?? KnownTypes() }
@@ -18,6 +27,14 @@ final class KnownTypesCache: Sendable {
     @discardableResult
     func refresh() async throws -> KnownTypes {
         let types = try await store.knownTypes()
+        // Schemas are large, and each request with a misspelt type leads here.
+        if types != last || checking.withLock({ $0.readAt.map { .now - $0 >= Self.lifetime } ?? true }) {
+            let records = try await store.jobTypes()
+            checking.withLock {
+                $0.check.follow(records)
+                $0.readAt = .now
+            }
+        }
         state.withLock { $0 = (types, .now) }
         return types
     }

@@ -50,42 +50,11 @@ extension Worker {
         let untilTaken = max(configuration.park, configuration.retryAgeMax)
         guard let own else { return others.contains { $0.isLive } ? untilTaken : configuration.park }
         // What cannot be read here proves nothing, so the other release decides.
-        guard let value = try? JSONValue(payload) else { return configuration.park }
-        // The same for a schema that cannot be read: the job is parked, not refused.
-        func admits(_ schema: String) -> Bool { (try? JSONValue(Array(schema.utf8)))?.admits(value) ?? true }
+        guard let value = try? RawJSON(payload) else { return configuration.park }
+        func admits(_ schema: String) -> Bool { PayloadSchema(schema).flaw(in: value) == nil }
         let fitting = others.filter { admits($0.schema) }
         if fitting.isEmpty { return nil }
         // If the worker's own schema allows the payload too, the other release may reject it for the same reason.
         return fitting.contains { $0.isLive } && !admits(JobTypeRecord(own).schema) ? untilTaken : configuration.park
-    }
-}
-
-extension JSONValue {
-    /// Whether a handler with this ``JSONSchema`` may accept a value. In doubt it may: formats are not checked, and an optional
-    /// member can be null, as in `Codable`.
-    fileprivate func admits(_ value: JSONValue) -> Bool {
-        if case .bool(let isAllowed) = self { return isAllowed }
-        guard let type = self["type"]?.string else { return true }
-        switch value {
-        case .null: return false
-        case .bool: return type == "boolean"
-        case .number(let number):
-            let (lowest, highest) = (self["minimum"]?.double ?? number, self["maximum"]?.double ?? number)
-            let isWhole = number == number.rounded()
-            return (type == "number" || type == "integer" && isWhole) && lowest <= number && number <= highest
-        case .string(let text):
-            let lengthMax = self["maxLength"]?.int ?? Int.max
-            return type == "string" && text.count <= lengthMax && self["enum"]?.array?.contains(value) != false
-        case .array(let elements):
-            return type == "array" && elements.allSatisfy { self["items"]?.admits($0) != false }
-        case .object(let members):
-            let required: [String] = self["required"]?.array?.compactMap(\.string) ?? []
-            guard type == "object", required.allSatisfy({ members[$0] != nil }) else { return false }
-            return members.allSatisfy { name, member in
-                if member == .null, !required.contains(name) { return true }
-                let schema: JSONValue? = self["properties"]?[name] ?? self["additionalProperties"]
-                return schema?.admits(member) != false
-            }
-        }
     }
 }

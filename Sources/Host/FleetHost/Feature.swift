@@ -55,6 +55,11 @@ package protocol Feature: Sendable {
     /// Types and subsystems whose payloads, results and error messages need the grant `read` on pages. This also holds while the
     /// feature is off, because its jobs stay in the ledger.
     var privateTypes: [String] { get }
+    /// Job types that only the feature itself enqueues. No token can enqueue them, whatever its grants.
+    var internalTypes: [String] { get }
+    /// Throws a ``Problem`` if this caller must not send this job, for example because the payload speaks for somebody else. It gets
+    /// the jobs of all types.
+    func admit(_ job: Job, from caller: Caller) throws
 
     /// Its alarms, and its part in `gaia status`, `gaia top` and `gaia job explain`.
     func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
@@ -94,6 +99,8 @@ extension Feature {
     package var metrics: [String: String] { [:] }
     package var faults: [Fault] { [] }
     package var privateTypes: [String] { [] }
+    package var internalTypes: [String] { [] }
+    package func admit(_: Job, from _: Caller) throws {}
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func topics(of _: Caller) -> [String] { [] }

@@ -60,9 +60,12 @@ package struct Features: Sendable {
     }
 
     /// The same subsystems, each with the reason why its jobs are refused.
-    package var refusedSubsystems: [String: String] {
+    private var refusedSubsystems: [String: String] {
         offSubsystems.reduce(into: [:]) { $0[$1.key] = Self.refusal("the subsystem \($1.key)", needs: $1.value) }
     }
+
+    /// Refuses their jobs.
+    package var jobCheck: JobCheck { JobCheck(refusing: refusedSubsystems) }
 
     /// - Throws: ``ProcessFailure`` if one of them belongs to a feature that is off.
     package func require(subsystems: [String]) throws {

@@ -47,6 +47,7 @@ extension FleetConfiguration {
         var configuration = DispatcherConfiguration(
             amqp: try amqp(name), database: try database(name), name: name, subsystems: features.subsystems)
         configuration.schemas = features.schemas
+        configuration.jobCheck = features.jobCheck
         configuration.duties = features.duties(self)
         configuration.settings = try settings(DispatcherSettings.self)
         configuration.shared = shared

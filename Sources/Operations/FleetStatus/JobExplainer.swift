@@ -3,8 +3,8 @@ import FleetModel
 import FleetStore
 
 /// The state of a job and the reason for it.
-package struct JobExplanation: Encodable, Sendable {
-    package struct Event: Encodable, Sendable {
+package struct JobExplanation: Codable, Sendable {
+    package struct Event: Codable, Sendable {
         package let at: String
         package let what: String
     }

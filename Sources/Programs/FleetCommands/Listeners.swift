@@ -24,6 +24,8 @@ extension FleetConfiguration {
         configuration.jwt = try jwt()
         configuration.grants = features.grants
         configuration.schemas = features.schemas
+        configuration.jobCheck = features.jobCheck
+        configuration.definitions = { [features] in try await features.definitions() }
         configuration.jobTypes = features.on.flatMap(\.jobTypes)
         configuration.topology = features.topology(subsystems: Set(configuration.jobTypes.map(\.type.subsystem)))
         return configuration

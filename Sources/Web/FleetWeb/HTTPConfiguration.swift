@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import FoundationEssentials
@@ -20,6 +21,9 @@ package struct HTTPConfiguration: Sendable {
     /// The job types that it stores in the ledger, and what it needs in the broker, before it listens.
     package var jobTypes: [JobDefinition] = []
     package var topology = AMQPTopology()
+    /// What checks the jobs that it enqueues, and the types whose code it can ask.
+    package var jobCheck = JobCheck()
+    package var definitions: @Sendable () async throws -> [JobDefinition] = { [] }
     /// The parts of the ledger that it waits for.
     package var schemas: [Schema] = [.engine, .web]
     /// Whether it runs in `gaia up`, where parts can have laxer defaults.

@@ -68,7 +68,7 @@ package final class HTTPService: Service {
             reservedStore: reservedStore, authenticator: authenticator, publisher: publisher,
             enqueuer: Enqueuer(
                 store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
-                patience: configuration.backendTimeout), metrics: metrics, logger: logger)
+                check: configuration.jobCheck, patience: configuration.backendTimeout), metrics: metrics, logger: logger)
         for make in parts { if let part = try make(context) { context.parts.append(part) } }
         self.context = context
         let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()
@@ -100,6 +100,7 @@ package final class HTTPService: Service {
 
     /// - Throws: ``HTTPListenError``, or a permanent error of the broker or the database.
     package func run() async throws {
+        context.enqueuer.add(try await configuration.definitions())
         try await withThrowingTaskGroup(of: Ended.self) { group in
             func add(_ body: @escaping @Sendable () async throws -> Void) {
                 group.addTask {

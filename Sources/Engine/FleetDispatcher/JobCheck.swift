@@ -1,0 +1,71 @@
+import FleetModel
+import FleetStore
+
+/// Refuses jobs that no worker would run although their type is known: the subsystem is turned off, or the payload does not fit the
+/// type. Every entrance asks it before it enqueues, so that such jobs do not fill `gaia.dead`.
+package struct JobCheck: Sendable {
+    private let refusedSubsystems: [String: String]
+    private var own: [JobType: (definition: JobDefinition, schema: String)] = [:]
+    /// The types that workers describe differently from this program, or that it does not have.
+    private var foreign: [JobType: (text: String, schema: PayloadSchema)] = [:]
+
+    /// - Parameter subsystems: each with the reason why its jobs are refused.
+    package init(refusing subsystems: [String: String] = [:]) { refusedSubsystems = subsystems }
+
+    /// Adds types of this program. Their own code checks more than a schema can.
+    package mutating func add(_ definitions: [JobDefinition]) {
+        for definition in definitions { own[definition.type] = (definition, JobTypeRecord(definition).schema) }
+    }
+
+    /// Takes the types that the ledger has now.
+    package mutating func follow(_ types: [JobTypeRecord]) {
+        let before = foreign
+        foreign = [:]
+        for record in types where own[record.type]?.schema != record.schema {
+            let kept = before[record.type].flatMap { $0.text == record.schema ? $0 : nil }
+            foreign[record.type] = kept ?? (record.schema, PayloadSchema(record.schema))
+        }
+    }
+
+    /// Whether it can tell if a payload is valid for this type.
+    package func knows(_ type: JobType) -> Bool { own[type] != nil || foreign[type] != nil }
+
+    /// For each job, why it is refused, or nil.
+    ///
+    /// - Parameter schemas: reads the schemas that workers have for a type now; see ``FleetStore/schemas(of:)``. During a rolling
+    ///   deploy, a payload is valid if any release takes it.
+    package func refusals(
+        of documents: [JobDocument], schemas: (JobType) async -> [String]
+    ) async -> [String?] {
+        var releases: [JobType: [PayloadSchema]] = [:]
+        var refusals: [String?] = []
+        for document in documents {
+            let (type, payload) = (document.job.type, RawJSON(unchecked: document.payload))
+            var refusal = refusedSubsystems[type.subsystem]
+            if refusal == nil, let flaw = flaw(in: document) {
+                if releases[type] == nil {
+                    let used = foreign[type]?.text ?? own[type]?.schema
+                    releases[type] = await schemas(type).filter { $0 != used }.map { PayloadSchema($0) }
+                }
+                if releases[type]?.contains(where: { $0.flaw(in: payload) == nil }) != true {
+                    refusal = "the payload is not valid for \(type): \(flaw)"
+                }
+            }
+            refusals.append(refusal)
+        }
+        return refusals
+    }
+
+    private func flaw(in document: JobDocument) -> String? {
+        if let known = foreign[document.job.type] { return known.schema.flaw(in: RawJSON(unchecked: document.payload)) }
+        do { _ = try own[document.job.type]?.definition.prepare(document.job.payload) } catch { return "\(error)" }
+        return nil
+    }
+}
+
+extension FleetStore {
+    /// The schemas of a type in all releases that run.
+    package func schemas(of type: JobType) async throws -> [String] {
+        try await otherHandlers(of: type, than: nil, release: nil).map(\.schema)
+    }
+}

@@ -1,0 +1,72 @@
+/// The document of a ``JSONSchema``, as the ledger has it, prepared for checking payloads.
+///
+/// In doubt a payload is valid, because the handler decides: formats are not checked, an optional member can be null as in
+/// `Codable`, and a schema that cannot be read allows everything.
+package final class PayloadSchema: Sendable {
+    private let type: String?
+    private let lowest, highest: Double?
+    private let lengthMax: Int?
+    private let values: [String]?
+    private let required: [String]
+    private let properties: [String: PayloadSchema]
+    /// For the elements of an array, or the other members of an object.
+    private let others: PayloadSchema?
+    private let allowsNothing: Bool
+
+    package convenience init(_ document: String) { self.init((try? RawJSON(document)) ?? RawJSON(unchecked: "true")) }
+
+    private init(_ schema: RawJSON) {
+        let words = Dictionary((schema.members ?? []).map { ($0.name, $0.value) }) { $1 }
+        allowsNothing = schema.text == "false"
+        type = words["type"]?.string
+        lowest = words["minimum"].flatMap { Double($0.text) }
+        highest = words["maximum"].flatMap { Double($0.text) }
+        lengthMax = words["maxLength"].flatMap { Int($0.text) }
+        values = words["enum"]?.elements?.compactMap(\.string)
+        required = words["required"]?.elements?.compactMap(\.string) ?? []
+        properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, PayloadSchema($0.value)) }) { $1 }
+        others = (words["items"] ?? words["additionalProperties"]).map { PayloadSchema($0) }
+    }
+
+    /// What is wrong with a payload, or nil. The text does not quote its values.
+    package func flaw(in value: RawJSON, at path: String = "") -> String? {
+        var name: String { path.isEmpty ? "the payload" : "'\(path.prefix(200))'" }
+        if allowsNothing { return "\(name) is not allowed" }
+        guard let type else { return nil }
+        var mismatch: String { "\(name) is not of type \(type)" }
+        switch type {
+        case "boolean": return Bool(value.text) == nil ? mismatch : nil
+        case "integer", "number":
+            guard let number = Double(value.text), type == "number" || number == number.rounded() else {
+                return mismatch
+            }
+            if let lowest, number < lowest { return "\(name) must be at least \(JSONValue.number(lowest).text())" }
+            if let highest, number > highest { return "\(name) must be at most \(JSONValue.number(highest).text())" }
+            return nil
+        case "string":
+            guard value.text.utf8.first == UInt8(ascii: "\"") else { return mismatch }
+            if let lengthMax, value.text.utf8.count > lengthMax, value.string?.count ?? 0 > lengthMax {
+                return "\(name) can have at most \(lengthMax) characters"
+            }
+            guard let values, !values.contains(value.string ?? "") else { return nil }
+            return "\(name) must be one of \(values.joined(separator: ", "))"
+        case "array":
+            guard let elements = value.elements else { return mismatch }
+            for (index, element) in elements.enumerated() {
+                if let flaw = others?.flaw(in: element, at: "\(path)[\(index)]") { return flaw }
+            }
+            return nil
+        case "object":
+            guard let members = value.members else { return mismatch }
+            let prefix = path.isEmpty ? "" : "\(path)."
+            for name in required where !members.contains(where: { $0.name == name }) {
+                return "'\(prefix)\(name)' is missing"
+            }
+            for (name, member) in members where member.text != "null" || required.contains(name) {
+                if let flaw = (properties[name] ?? others)?.flaw(in: member, at: prefix + name) { return flaw }
+            }
+            return nil
+        default: return nil
+        }
+    }
+}

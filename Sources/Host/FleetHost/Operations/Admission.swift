@@ -1,0 +1,135 @@
+import Digests
+import FleetBroker
+import FleetDispatcher
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+extension Features {
+    /// The longest delay of a user's job. With the user's rate, it bounds the rows that one user can keep in the ledger.
+    private static let userDelayMax: Duration = .seconds(7 * 86_400)
+
+    /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
+    ///
+    /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`.
+    /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys of the user's own.
+    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) throws -> JobDocument {
+        let type = document.job.type
+        if !isGranted { try caller.require(Grant("enqueue", type.name)) }
+        try refuseInternal(type)
+        // A schedule replaces any other with its name, and outlives the token.
+        if document.cron != nil { try caller.require(Grant("operate")) }
+        if let queue = document.job.replyTo {
+            try caller.require(Grant("read", type.name))
+            // A result in a queue of the fleet would be taken for a job or a request.
+            guard caller.user == nil, !queue.hasPrefix("gaia.") || queue.hasPrefix(FleetBroker.replyPrefix) else {
+                throw Problem(
+                    .forbidden, code: "reply_to_refused",
+                    "'reply_to' must be a queue of your application, and a user's token cannot set it; use 'wait'")
+            }
+        }
+        var document = document
+        if let user = caller.user {
+            document = try Self.own(document, by: user, caller)
+        } else {
+            // The handler gets the outputs of these jobs.
+            for subsystem in Set(document.after.map(\.subsystem)).sorted() {
+                try caller.require(Grant("read", subsystem))
+            }
+        }
+        for feature in on { try feature.admit(document.job, from: caller) }
+        return document
+    }
+
+    func isInternal(_ type: String) -> Bool { all.contains { $0.internalTypes.contains(type) } }
+
+    func refuseInternal(_ type: JobType) throws {
+        guard isInternal(type.name) else { return }
+        throw Problem(.forbidden, code: "internal_type", "only the fleet itself enqueues \(type); no grant allows it")
+    }
+
+    private static func own(_ document: JobDocument, by user: String, _ caller: Caller) throws -> JobDocument {
+        var job = document.job
+        guard ExactText(job.subject ?? user) == ExactText(user) else {
+            throw Problem(.forbidden, code: "other_subject", "a user's token sends jobs only for that user; remove 'subject'")
+        }
+        guard document.delay ?? .zero <= userDelayMax else {
+            throw Problem(.forbidden, code: "delay_too_long", "a user's token can delay a job by at most 7 days")
+        }
+        job.subject = user
+        func key(_ given: String) throws -> String {
+            let key = caller.ownKey(given)
+            guard let flaw = Job.flaw(inKey: key) else { return key }
+            throw EnqueueResult(key: given, type: document.job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)").problem
+        }
+        if document.cron == nil { job.key = try key(job.key) }
+        let after = try document.after.map { upstream in
+            let name = try Upstream.identity(upstream.job)
+            return Upstream(JobIdentity(subsystem: name.subsystem, key: try key(name.key)), always: upstream.always)
+        }
+        return JobDocument(job: job, payload: document.payload, delay: document.delay, cron: document.cron, after: after)
+    }
+}
+
+extension Caller {
+    /// The key with a prefix that only this principal has, so that it cannot take or probe the keys of others. A key that has the
+    /// prefix stays as it is.
+    package func ownKey(_ key: String) -> String {
+        let prefix = "u-\(Digest.sha256(principal).prefix(32))-"
+        return key.utf8.starts(with: prefix.utf8) ? key : prefix + key
+    }
+}
+
+extension WebContext {
+    /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for a route that stores the job without the ``Enqueuer``.
+    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) async throws -> JobDocument {
+        let admitted = try settings.features.admit(document, from: caller, isGranted: isGranted)
+        try admitted.refuse(because: await enqueuer.refusal(of: admitted))
+        return admitted
+    }
+}
+
+extension OperationContext {
+    /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for an operation that stores a job.
+    package func admit(_ document: JobDocument) async throws -> JobDocument {
+        let admitted = try caller.map { try settings.features.admit(document, from: $0) } ?? document
+        try await checkPayload(of: admitted)
+        return admitted
+    }
+
+    /// - Returns: false if only a worker can check the payload.
+    @discardableResult
+    package func checkPayload(of document: JobDocument) async throws -> Bool {
+        var check = settings.features.jobCheck
+        check.add(try await settings.features.definitions().filter { $0.type == document.job.type })
+        check.follow(try await store.jobTypes().filter { $0.type == document.job.type })
+        let schemas = try await store.schemas(of: document.job.type)
+        try document.refuse(because: await check.refusals(of: [document]) { _ in schemas }[0])
+        return check.knows(document.job.type)
+    }
+}
+
+extension JobDocument {
+    fileprivate func refuse(because reason: String?) throws {
+        guard let reason else { return }
+        throw EnqueueResult(key: job.key, type: job.type.name, status: .invalid, message: reason).problem
+    }
+}
+
+extension EnqueueResult {
+    /// The HTTP error for a job that was refused. Its member `job` is what a batch answers for such a job.
+    package var problem: Problem {
+        let reason = message ?? status.rawValue
+        var problem: Problem =
+            switch status {
+            case .conflict: Problem(.conflict, "\(reason); choose another key")
+            case .failed: .unavailable("the job was not enqueued; send the same request again: \(reason)")
+            case .unknown: .unavailable(reason)
+            case .invalid, .queued, .scheduled, .duplicate: Problem(.unprocessableContent, reason)
+            }
+        problem.code = code ?? problem.code
+        problem.documents = [("job", document)]
+        return problem
+    }
+}

@@ -1,0 +1,140 @@
+import AMQPClient
+import FleetConfiguration
+import FleetModel
+import FleetPages
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+
+// MARK: HTTP
+
+extension WebContext {
+    package func operations(for call: HTTPCall) -> OperationContext {
+        OperationContext(settings: settings, store: store, caller: call.caller, amqp: configuration.amqp)
+    }
+
+    /// Serves operations at their endpoints.
+    package func routes(_ operations: [any FleetOperation.Type]) -> [RouteGroup] { operations.map { group($0) } }
+
+    private func group<Request: FleetOperation>(_: Request.Type) -> RouteGroup {
+        let endpoint = Request.endpoint
+        let route = Route(endpoint.method, needs: endpoint.needs, query: endpoint.hasBody ? [] : endpoint.members) {
+            call in
+            let request = try Request(call)
+            do {
+                return try request.response(await retryingOnce { try await request.perform(in: operations(for: call)) })
+            } catch {
+                throw Problem(refusal: error) ?? error
+            }
+        }
+        return RouteGroup(endpoint.path, [route])
+    }
+}
+
+extension FleetOperation {
+    fileprivate init(_ call: HTTPCall) throws {
+        let endpoint = Self.endpoint
+        var json = JSONWriter()
+        json.beginObject()
+        for name in endpoint.placeholders { json.member(named: name, call.parameter(name)) }
+        if endpoint.hasBody {
+            let fields = try call.fields(of: "this request", known: endpoint.members)
+            for name in endpoint.members {
+                if let value = fields.json(name) { json.member(named: name, json: value.text) }
+            }
+        }
+        for (name, text) in call.target.query {
+            if endpoint.numbers.contains(name), let value = Int(text).map({ "\($0)" }) ?? Bool(text).map({ "\($0)" }) {
+                json.member(named: name, json: value)
+            } else {
+                json.member(named: name, text)
+            }
+        }
+        json.endObject()
+        do { self = try PayloadCoding.decode(Self.self, from: json.bytes) } catch {
+            throw Problem(endpoint.hasBody ? .unprocessableContent : .badRequest, error.description)
+        }
+    }
+}
+
+// MARK: Commands
+
+extension FleetConfiguration {
+    /// Performs an operation for a command: over HTTP if `GAIA_URL` and `GAIA_TOKEN` are set, and otherwise in this process.
+    package func perform<Request: FleetOperation>(_ request: Request) async throws -> Request.Answer {
+        if let remote = RemoteFleet.ofEnvironment { return try await remote.perform(request) }
+        return try await withMigratedStore("gaia") { store in
+            try await request.perform(in: OperationContext(settings: self, store: store, caller: nil))
+        }
+    }
+}
+
+// MARK: Pages
+
+extension Action {
+    /// The page asks the question, and records the change.
+    package init(
+        _ request: some FleetOperation, in context: OperationContext, question: String?, destination: String? = nil
+    ) {
+        self.init(target: request.change?.target ?? "", question: question, destination: destination) {
+            do {
+                try await request.check(in: context)
+                return request.outcome(of: try await request.run(in: context))
+            } catch {
+                guard let problem = Problem(refusal: error) else { throw error }
+                if problem.code == Problem.wrongStateCode { return nil }
+                throw PageError(problem)
+            }
+        }
+    }
+}
+
+extension PageError {
+    package init(_ problem: Problem) {
+        self.init(problem.detail.prefix(1).uppercased() + problem.detail.dropFirst(), status: problem.status.code)
+    }
+}
+
+// MARK: Errors
+
+extension Problem: ExitStatusError {
+    static let wrongStateCode = "wrong_state"
+    private static let configurationCode = "wrong_setting"
+
+    /// The target of an operation is not in a state that allows it.
+    package static func wrongState(_ detail: String) -> Problem { Problem(.conflict, code: wrongStateCode, detail) }
+
+    /// Nil for an error that says nothing to a client, such as a bug. The host explains an outage of the database.
+    init?(refusal error: any Error) {
+        if let problem = error as? Problem {
+            self = problem
+        } else if error is ProcessFailure || error is UnknownZone || error is AMQPError || DatabaseFault.isData(error) {
+            let failure = ProcessFailure(error)
+            switch failure.status {
+            case .usage: self.init(.unprocessableContent, failure.description)
+            case .refused, .workFailed: self.init(.conflict, failure.description)
+            case .notFound: self.init(.notFound, failure.description)
+            case .configuration: self.init(.conflict, code: Self.configurationCode, failure.description)
+            case .unavailable where error is ProcessFailure || error is AMQPError:
+                self = .unavailable(failure.description)
+            case .unavailable, .internalError: return nil
+            }
+        } else {
+            return nil
+        }
+    }
+
+    package var text: String { detail }
+
+    package var exitStatus: ProcessFailure.Status {
+        switch status.code {
+        case 401, 403: .configuration
+        case 404: .notFound
+        case 409: code == Self.configurationCode ? .configuration : .refused
+        case 408, 429, 502...: .unavailable
+        case 400..<500: .usage
+        default: .internalError
+        }
+    }
+}

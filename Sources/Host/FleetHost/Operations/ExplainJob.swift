@@ -1,0 +1,148 @@
+import AMQPClient
+import FleetBroker
+import FleetConfiguration
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// Searches the ledger, the queues and the dead-lettered messages for a job, and says what it waits for.
+package struct ExplainJob: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package var explanations: [JobExplanation] = []
+        /// What was not searched.
+        package var notes: [String] = []
+    }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/job-explanations", needs: .grant(Grant("view")), members: ["key", "subsystem"])
+    /// Each opens a connection to the broker.
+    private static let share = Share("explanations", total: 8, perPrincipal: 2, perStranger: 0, setting: "")
+    let key: String
+    let subsystem: String?
+
+    package init(_ key: String, in subsystem: String?) { (self.key, self.subsystem) = (key, subsystem) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        // An explanation names other jobs.
+        if context.confinedUser != nil { try context.require(Grant("operate")) }
+        let portion = try context.caller.map { try Self.share.take(for: $0) }
+        defer { portion?.giveBack() }
+        let records = try await context.jobs(named: key, in: subsystem)
+        let answer = try await AMQPSession.withConnection(try context.amqp()) { broker in
+            try await JobFinder(context: context, broker: broker, key: key, subsystem: subsystem).answer(records)
+        }
+        if answer.explanations.isEmpty {
+            let text = "no job '\(key)' was found: it is not in the ledger, not dead-lettered, and all job queues are empty"
+            throw Problem(.notFound, (answer.notes + [text]).joined(separator: "; "))
+        }
+        return answer
+    }
+}
+
+private struct JobFinder {
+    let context: OperationContext
+    let broker: AMQPSession
+    let key: String
+    let subsystem: String?
+
+    private static let messagesMax = 1_000
+    /// All messages are in memory at once, and `gaia web` has less to spare than a command.
+    private var messageBytesMax: Int { context.caller == nil ? 64 << 20 : 1 << 20 }
+    private var named: String? { subsystem ?? JobIdentity(key)?.subsystem }
+
+    private func explainer(hidesMessages: Bool = false) throws -> JobExplainer {
+        JobExplainer(store: context.store, parts: try context.settings.statusParts(), hidesMessages: hidesMessages) {
+            [broker] name in
+            let status = try await broker.queueStatus(name)
+            return BrokerSnapshot.Queue(name: name, ready: status?.messages, consumers: status?.consumers)
+        }
+    }
+
+    func answer(_ records: [JobRecord]) async throws -> ExplainJob.Answer {
+        var answer = try await deadLetters()
+        if records.isEmpty {
+            if !answer.explanations.isEmpty { return answer }
+            let parked = try await parked(in: namedSubsystems())
+            // An empty queue does not mean that a worker has the job, if it may be parked.
+            answer.explanations = try await waitingUnclaimed(explainsEmptyQueue: parked.isEmpty) + parked
+            return answer
+        }
+        var found: [JobExplanation] = []
+        for record in records {
+            guard let diagnostics = try await context.store.diagnostics(of: record.identity) else { continue }
+            found.append(try await explainer(hidesMessages: context.hides(record.type)).explain(record, diagnostics))
+        }
+        found += try await parked(in: records.filter { $0.state == JobState.queued.rawValue }.map(\.identity.subsystem))
+        answer.explanations = found + answer.explanations
+        return answer
+    }
+
+    // MARK: Outside the ledger
+
+    private func deadLetters() async throws -> ExplainJob.Answer {
+        let found: DeadLetters
+        do {
+            found = try await DeadLetters(broker, context.store, atMost: Self.messagesMax, bytesMax: messageBytesMax)
+        } catch let error as AMQPError {
+            // A user without the right to read these queues still gets the rest.
+            guard let role = RequiredRole.text(for: error) else { throw error }
+            return ExplainJob.Answer(notes: ["dead-lettered messages were not searched; \(role)"])
+        }
+        let messages = found.messages.map(\.message).filter { message in
+            if subsystem == nil, let job = JobIdentity(key), message.identity == job { return true }
+            return message.key.map { ExactText($0) } == ExactText(key)
+                && (subsystem == nil || subsystem == message.identity?.subsystem)
+        }
+        let explanations = messages.map { message in
+            let name = message.identity.map { "\($0)" } ?? message.key ?? key
+            // A message without a valid type, such as an enqueue request, can contain jobs of any type.
+            let isHidden = message.identity == nil ? !context.has(Grant("read", "*")) : context.hides(message.type)
+            return JobExplanation(
+                job: name, cause: message.reason,
+                sentence: "A message with this key was dead-lettered (\(message.reason))"
+                    + "\(isHidden ? "" : ": \(message.explanation)"). To see it: gaia dead show \(name)",
+                timeline: [])
+        }
+        return ExplainJob.Answer(explanations: explanations, notes: found.gaps)
+    }
+
+    private func parked(in subsystems: [String]) async throws -> [JobExplanation] {
+        var explanations: [JobExplanation] = []
+        for queue in subsystems.map(FleetBroker.parkedQueue) {
+            guard let count = try await broker.queueStatus(queue)?.messages, count > 0 else { continue }
+            let sentence =
+                "It may be parked for a worker of another release: \(queue) has \(Format.jobs(count)). "
+                + "To see which releases run what: gaia status"
+            explanations.append(JobExplanation(job: key, cause: "parked", sentence: sentence, timeline: []))
+        }
+        return explanations
+    }
+
+    /// The subsystem that the user named, or else all.
+    private func namedSubsystems() async throws -> [String] {
+        if let named { return [named] }
+        return try await context.store.knownTypes().subsystems.union(context.settings.features.subsystems).sorted()
+    }
+
+    private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {
+        var explanations: [JobExplanation] = []
+        for subsystem in try await namedSubsystems() {
+            for isUrgent in [true, false] {
+                let waiting =
+                    try await broker.queueStatus(JobExplainer.queueName(subsystem, isUrgent))?.messages ?? 0
+                // If the user named the subsystem, explain its queue even if it is empty: a worker may have the job.
+                guard waiting > 0 || named != nil && !isUrgent && explainsEmptyQueue else { continue }
+                let (cause, sentence) = try await explainer().queue(subsystem, isUrgent: isUrgent)
+                explanations.append(
+                    JobExplanation(
+                        job: "\(subsystem)/?", cause: cause,
+                        sentence:
+                            "No worker has claimed '\(key)' yet. If it was published, it can be in a queue. \(sentence)",
+                        timeline: []))
+            }
+        }
+        return explanations
+    }
+}

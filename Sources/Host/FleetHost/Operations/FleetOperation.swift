@@ -1,0 +1,143 @@
+import AMQPClient
+import FleetConfiguration
+import FleetModel
+import FleetPages
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+
+/// Something that an operator asks of the fleet, written once for all entrances. The value is the request.
+///
+/// ```
+///  command ── perform ─┬─ GAIA_URL and GAIA_TOKEN ──▶ route ─┐
+///                      └─────────────────────────────────────┼─▶ check ─▶ Activity ─▶ run ─▶ Answer
+///  page ───── Action ────────────────────────────────────────┘
+/// ```
+///
+/// To refuse a request, throw a ``Problem`` or a ``ProcessFailure``. Each entrance converts it to what it needs.
+package protocol FleetOperation: Codable, Sendable {
+    associatedtype Answer: Codable & Sendable
+
+    static var endpoint: Endpoint { get }
+    /// Its line under Activity. Nil if it only reads.
+    var change: Change? { get }
+    /// Refuses a request before it is recorded, for example because a grant for its target is missing.
+    func check(in context: OperationContext) async throws
+    /// It must be safe to repeat.
+    func run(in context: OperationContext) async throws -> Answer
+    /// What has happened, in a sentence. Nil if nothing was changed.
+    func outcome(of answer: Answer) -> String?
+    /// The default is 200 with the answer as JSON.
+    func response(_ answer: Answer) throws -> Response
+}
+
+extension FleetOperation {
+    package var change: Change? { nil }
+    package func check(in _: OperationContext) async throws {}
+    package func outcome(of _: Answer) -> String? { "Done." }
+    package func response(_ answer: Answer) throws -> Response { .json(.ok, try Self.json(answer)) }
+
+    package static func json(_ answer: Answer) throws -> [UInt8] {
+        Array(try ((answer as? RawJSON)?.text ?? PayloadCoding.encode(answer)).utf8)
+    }
+
+    /// Checks the request, records a change, and runs it.
+    package func perform(in context: OperationContext) async throws -> Answer {
+        try await check(in: context)
+        // What users do with their own jobs is the traffic of an application, and would put their ids on record.
+        guard let change, context.confinedUser == nil else { return try await run(in: context) }
+        let actor = context.caller == nil ? context.actor : "\(context.actor) (API)"
+        return try await context.store.record(change, by: actor, outcome: outcome) { try await run(in: context) }
+    }
+}
+
+/// How an operation is reached over HTTP.
+package struct Endpoint: Sendable {
+    let method: HTTPRequest.Method
+    let path: String
+    let needs: Route.Needs
+    let members, numbers: [String]
+
+    /// - Parameters:
+    ///   - path: `{name}` stands for the member of the request with this name, which must be a string.
+    ///   - members: the other members. They are in the query for GET and DELETE, and otherwise in the body.
+    ///   - numbers: those in the query that are numbers or Booleans.
+    package init(
+        _ method: HTTPRequest.Method, _ path: String, needs: Route.Needs, members: [String] = [], numbers: [String] = []
+    ) {
+        (self.method, self.path, self.needs, self.numbers) = (method, path, needs, numbers)
+        self.members = members + numbers.filter { !members.contains($0) }
+    }
+
+    var hasBody: Bool { method != .get && method != .delete }
+    var segments: [String] { path.split(separator: "/").map { String($0) } }
+    var placeholders: [String] { segments.filter { $0.hasPrefix("{") }.map { String($0.dropFirst().dropLast()) } }
+}
+
+/// What an operation can use.
+package struct OperationContext: Sendable {
+    package let settings: FleetConfiguration
+    package let store: FleetStore
+    /// Nil for a command with its own connections. Only its database role limits it.
+    package let caller: Caller?
+    private let broker: AMQPConfiguration?
+
+    package init(settings: FleetConfiguration, store: FleetStore, caller: Caller?, amqp: AMQPConfiguration? = nil) {
+        (self.settings, self.store, self.caller, broker) = (settings, store, caller, amqp)
+    }
+
+    /// Who asks, for people.
+    package var actor: String { caller.map { $0.user == nil ? $0.name : $0.principal } ?? FleetStore.commandActor }
+
+    /// The user of a token that reaches only that user's jobs. Operators reach all.
+    package var confinedUser: String? { caller.flatMap { $0.has(Grant("operate")) ? nil : $0.user } }
+
+    package func amqp() throws -> AMQPConfiguration { try broker ?? settings.amqp("gaia") }
+
+    package func has(_ grant: Grant) -> Bool { caller?.has(grant) ?? true }
+    package func require(_ grant: Grant) throws { try caller?.require(grant) }
+
+    /// Whether the caller must not see the payloads, outputs and error messages of a type or a subsystem.
+    package func hides(_ type: String) -> Bool {
+        if has(Grant("read", type)) { return false }
+        // The process has checked these settings when it started.
+        guard var pages = try? settings.settings(PageSettings.self) else { return true }
+        pages.hiddenTypes += settings.features.all.flatMap(\.privateTypes)
+        return pages.hides(type)
+    }
+}
+
+/// A line under Activity.
+package struct Change: Sendable {
+    let verb, target: String
+
+    package init(_ verb: String, on target: String) { (self.verb, self.target) = (verb, target) }
+}
+
+extension FleetStore {
+    static let commandActor = "command"
+
+    /// Shows under Activity what a command does that is not a ``FleetOperation``.
+    @discardableResult
+    package func recordCommand<Value>(
+        _ verb: String, on target: String, _ body: () async throws -> Value
+    ) async throws -> Value {
+        try await record(Change(verb, on: target), by: Self.commandActor, outcome: { _ in "Done." }, body)
+    }
+
+    /// The line is written first, so no change is missing if the process dies. Its outcome then stays unknown.
+    fileprivate func record<Value>(
+        _ change: Change, by actor: String, outcome: (Value) -> String?, _ body: () async throws -> Value
+    ) async throws -> Value {
+        let target = String(String.UnicodeScalarView(change.target.unicodeScalars.prefix(300).filter { $0 != "\0" }))
+        let id = try await beginAction(change.verb, on: target, by: actor)
+        let value: Value
+        do { value = try await body() } catch {
+            if Problem(refusal: error)?.status.kind == .clientError { try await endAction(id, outcome: "Refused.") }
+            throw error
+        }
+        try await endAction(id, outcome: outcome(value) ?? "Nothing was changed.")
+        return value
+    }
+}

@@ -1,0 +1,320 @@
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+import PostgresClient
+
+extension OperationContext {
+    /// Finds the job that the caller means. A user's key names that user's own job first, and else a job with the user as its subject.
+    ///
+    /// - Returns: no record if there is none, or if it belongs to somebody else. The caller cannot tell which.
+    package func job(_ subsystem: String, _ key: String) async throws -> (identity: JobIdentity, record: JobRecord?) {
+        guard JobType.isSubsystem(subsystem) else {
+            throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
+        }
+        if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
+        let record = try await jobs(key, in: subsystem).first
+        return (record?.identity ?? JobIdentity(subsystem: subsystem, key: ownKey(key) ?? key), record)
+    }
+
+    private func ownKey(_ key: String) -> String? { caller.flatMap { $0.user == nil ? nil : $0.ownKey(key) } }
+
+    private func jobs(_ key: String, in subsystem: String?) async throws -> [JobRecord] {
+        for key in [ownKey(key), key].compactMap(\.self) where !key.utf8.contains(0) {
+            let found = try await store.job(key, subsystem: subsystem).filter { reaches($0.type, $0.subject) }
+            if !found.isEmpty { return found }
+        }
+        return []
+    }
+
+    fileprivate func reaches(_ type: String, _ subject: String?) -> Bool {
+        guard let user = confinedUser else { return true }
+        return subject.map { ExactText($0) } == ExactText(user) && !settings.features.isInternal(type)
+    }
+
+    /// The jobs with a key that the caller can see. `SUBSYSTEM/KEY` works too, as status and logs print it.
+    func jobs(named key: String, in subsystem: String?) async throws -> [JobRecord] {
+        if let subsystem, !JobType.isSubsystem(subsystem) {
+            throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
+        }
+        func visible(_ records: [JobRecord]) -> [JobRecord] {
+            records.filter { has(Grant("view")) || has(Grant("read", $0.type)) }
+        }
+        let found = visible(try await jobs(key, in: subsystem))
+        guard found.isEmpty, subsystem == nil, let job = JobIdentity(key) else { return found }
+        return visible(try await jobs(job.key, in: job.subsystem))
+    }
+
+    /// Requires a grant of this kind for the subsystem or for one of its types, before the type of a job is known.
+    package func require(_ kind: String, within subsystem: String) throws {
+        if caller?.scopes(of: kind).contains(where: { $0.hasPrefix("\(subsystem).") }) == true { return }
+        try require(Grant(kind, JobType.isSubsystem(subsystem) ? subsystem : "*"))
+    }
+
+    /// ``JobRecord/document``, without what the caller must not see.
+    fileprivate func document(of record: JobRecord) -> RawJSON {
+        let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
+        guard hides(record.type) else { return whole }
+        var json = JSONWriter()
+        json.beginObject()
+        for (name, value) in whole.members ?? [] where !["payload", "output", "errors", "progress"].contains(name) {
+            json.member(named: name, json: value.text)
+        }
+        json.endObject()
+        return RawJSON(unchecked: json.text)
+    }
+}
+
+/// The record of one job. The API for jobs serves it, because it can also wait for the job's end.
+package struct ShowJob: FleetOperation {
+    package static let endpoint = Endpoint(.get, "/v1/jobs/{subsystem}/{key}", needs: .scoped("read", "view"))
+    let subsystem, key: String
+
+    package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
+
+    package func check(in context: OperationContext) throws {
+        if !context.has(Grant("view")) { try context.require("read", within: subsystem) }
+    }
+
+    package func run(in context: OperationContext) async throws -> RawJSON {
+        guard let record = try await context.job(subsystem, key).record else {
+            throw Problem(
+                .notFound,
+                "no job has this key yet; a job that was just enqueued is unknown until a worker gets it: use 'wait'")
+        }
+        if !context.has(Grant("view")) { try context.require(Grant("read", record.type)) }
+        return context.document(of: record)
+    }
+}
+
+/// The records of the jobs with a key, in any subsystem.
+package struct FindJobs: FleetOperation {
+    package struct Answer: Codable, Sendable { package let jobs: [RawJSON] }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/job-records", needs: .scoped("read", "view"), members: ["key", "subsystem"])
+    let key: String
+    let subsystem: String?
+
+    package init(_ key: String, in subsystem: String?) { (self.key, self.subsystem) = (key, subsystem) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        Answer(jobs: try await context.jobs(named: key, in: subsystem).map(context.document))
+    }
+}
+
+/// One step of a ``JobSearch``.
+package struct ListJobs: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let jobs: [Summary]
+        /// The value of `after` that continues the search. Nil at its end.
+        package let next: String?
+    }
+
+    /// Some members of ``JobRecord/document``.
+    package struct Summary: Codable, Sendable {
+        package let subsystem, key, type, state: String
+        package let wait, subject: String?
+        package let attempt: Int
+        package let createdAt: String
+
+        enum CodingKeys: String, CodingKey {
+            case subsystem, key, type, state, wait, subject, attempt
+            case createdAt = "created_at"
+        }
+    }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/jobs", needs: .grant(Grant("view")), members: ["key", "type", "subject", "state", "after"])
+    private static let searchTime: Duration = .milliseconds(100)
+    let key, type, subject, state: String?
+    package var after: String?
+
+    package init(key: String?, type: String?, subject: String?, state: String?) {
+        (self.key, self.type, self.subject, self.state) = (key, type, subject, state)
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let states = JobState.allCases.map(\.rawValue) + ["blocked"]
+        guard states.contains(state ?? "blocked") else {
+            throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
+        }
+        // Even its cursor would tell a user the keys of others.
+        if context.confinedUser != nil { try context.require(Grant("operate")) }
+        let search = JobSearch(
+            key: key ?? "", type: type ?? "", subject: subject ?? "", state: state.flatMap { JobState(rawValue: $0) },
+            isBlocked: state == "blocked")
+        let found: JobSearch.Answer
+        do {
+            found = try await context.store.search(search, after: after, within: Self.searchTime)
+        } catch  where DatabaseFault.isData(error) {
+            throw Problem.badRequest("a filter has a NUL, or 'after' is not the 'next' of the same search")
+        }
+        let jobs = found.jobs.map { job in
+            let waits = JobState(rawValue: job.state) == nil
+            return Summary(
+                subsystem: job.identity.subsystem, key: job.identity.key, type: job.type,
+                state: waits ? JobState.scheduled.rawValue : job.state, wait: waits ? job.state : nil,
+                subject: job.subject, attempt: job.attempt, createdAt: job.createdAt)
+        }
+        return Answer(jobs: jobs, next: found.next)
+    }
+}
+
+package struct CancelJob: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let subsystem, key: String
+        /// A ``CancelAnswer``, but never `finished`.
+        package let outcome: String
+    }
+
+    package static let endpoint = Endpoint(
+        .delete, "/v1/jobs/{subsystem}/{key}", needs: .scoped("cancel"), members: ["reason"])
+    /// The ledger stores at most this many characters.
+    private static let reasonMax = 500
+    let subsystem, key: String
+    let reason: String?
+
+    package init(_ job: JobIdentity, reason: String) { (subsystem, key, self.reason) = (job.subsystem, job.key, reason) }
+
+    package var change: Change? { Change("cancel", on: "\(subsystem)/\(key)") }
+
+    package func check(in context: OperationContext) async throws {
+        try context.require("cancel", within: subsystem)
+        if let reason, reason.unicodeScalars.count > Self.reasonMax || reason.utf8.contains(0) {
+            throw Problem.badRequest("a reason can have at most \(Self.reasonMax) characters, and no NUL")
+        }
+        let record = try await context.job(subsystem, key).record
+        if let record { return try context.require(Grant("cancel", record.type)) }
+        // The ledger keeps the request for a week, and applies it to a job of any type. Users are too many for that.
+        guard context.confinedUser == nil else {
+            throw Problem(.notFound, "you have no job with this key yet; if you have just enqueued it, try again soon")
+        }
+        try context.require(Grant("cancel", subsystem))
+        let known = try await context.store.knownTypes().subsystems.union(context.settings.features.subsystems)
+        guard known.contains(subsystem) else {
+            throw Problem(.notFound, "there is no subsystem '\(subsystem)'; name the job's own with --subsystem, or in the path")
+        }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let job = try await context.job(subsystem, key).identity
+        let answer = try await context.store.cancel(job, reason: reason ?? "cancelled over HTTP")
+        guard answer != .finished else {
+            throw Problem.wrongState("\(job) has already ended; to see its result: gaia job show \(job)")
+        }
+        return Answer(subsystem: job.subsystem, key: job.key, outcome: answer.rawValue)
+    }
+
+    package func outcome(of answer: Answer) -> String? {
+        answer.outcome == CancelAnswer.requested.rawValue
+            ? "The worker was told to cancel the job." : "The job was cancelled."
+    }
+
+    package func response(_ answer: Answer) throws -> Response {
+        .json(answer.outcome == CancelAnswer.requested.rawValue ? .accepted : .ok, try Self.json(answer))
+    }
+}
+
+/// Runs a failed job again. The answer is its record.
+package struct ReplayJob: FleetOperation {
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(Grant("operate")), members: ["payload", "patch", "token"])
+    let subsystem, key: String
+    let payload, patch: RawJSON?
+    let token: Int64?
+
+    /// - Parameters:
+    ///   - patch: its members replace those of the payload.
+    ///   - token: the job's fencing token. If the job has run since, nothing happens.
+    package init(_ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, token: Int64? = nil) {
+        (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
+    }
+
+    package var change: Change? { Change("replay", on: "\(subsystem)/\(key)") }
+
+    package func run(in context: OperationContext) async throws -> RawJSON {
+        guard let record = try await context.job(subsystem, key).record else {
+            throw Problem(.notFound, "the ledger has no job \(subsystem)/\(key); to see the failed jobs: gaia job list --state discarded")
+        }
+        try context.settings.features.require(subsystems: [subsystem])
+        let changed = try await changedPayload(of: record, context)
+        guard try await context.store.replay([(record.identity, changed)], token: token) == [.replayed] else {
+            throw Problem.wrongState("\(record.identity) is not discarded, or has run again since; see: gaia job show \(record.identity)")
+        }
+        return context.document(of: try await context.job(subsystem, key).record ?? record)
+    }
+
+    private func changedPayload(of record: JobRecord, _ context: OperationContext) async throws -> String? {
+        guard let given = payload ?? patch else { return nil }
+        guard payload == nil || patch == nil, given.members != nil else {
+            throw Problem(.unprocessableContent, "give either 'payload' or 'patch', as a JSON object")
+        }
+        // Another payload makes it another job.
+        let type = try JobType(validating: record.type)
+        try context.require(Grant("enqueue", type.name))
+        try context.require(Grant("read", type.name))
+        try context.settings.features.refuseInternal(type)
+        let json: RawJSON
+        do { json = try payload.map { try RawJSON($0.text) } ?? RawJSON(record.payload).setting(given) } catch {
+            throw Problem(.unprocessableContent, "the payload cannot be changed: \(error)")
+        }
+        let bytesMax = context.settings.shared.payloadBytesMax
+        guard json.text.utf8.count <= bytesMax else {
+            throw Problem(.unprocessableContent, "a payload can have at most \(bytesMax) bytes (limits.payload_bytes)")
+        }
+        let job = Job(type: type, key: key, payload: Array(json.text.utf8), subject: record.subject)
+        if let caller = context.caller {
+            for feature in context.settings.features.on { try feature.admit(job, from: caller) }
+        }
+        try await context.checkPayload(of: JobDocument(job: job, payload: json.text, delay: nil))
+        return json.text
+    }
+
+    package func outcome(of _: RawJSON) -> String? {
+        payload ?? patch == nil ? "The job was replayed." : "The job was replayed with a new payload."
+    }
+}
+
+/// Lets the leading dispatcher replay the failed jobs with one cause, in waves.
+package struct ReplayGroup: FleetOperation {
+    package struct Answer: Codable, Sendable { package let group: String }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/failures/{group}/replay", needs: .grant(Grant("operate")), members: ["limit"])
+    let group: String
+    let limit: Int?
+    /// Microseconds since 1970. A page sets it, because its reader has not seen the jobs that failed later.
+    let cutoff: Int64?
+
+    /// - Parameter group: such as `d-1a2b3c4d`.
+    package init(_ group: String, limit: Int? = nil, before cutoff: Int64? = nil) {
+        (self.group, self.limit, self.cutoff) = (group, limit, cutoff)
+    }
+
+    package var change: Change? { Change("replay group", on: group) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
+        let fingerprint = String(group.dropFirst(2))
+        guard group.hasPrefix("d-"), fingerprint.allSatisfy(\.isHexDigit),
+            let job = try await context.store.discardedJobs(.group(fingerprint), atMost: 1, withPayloads: false).first
+        else {
+            if cutoff != nil { throw Problem.wrongState("no failed jobs have this cause now") }
+            throw Problem(.notFound, "there is no group of failed jobs '\(group.prefix(100))'; to see all: gaia dead list")
+        }
+        try context.settings.features.require(subsystems: [job.identity.subsystem])
+        let now = try await context.store.now()
+        let before = cutoff.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0) } ?? now
+        guard try await context.store.startReplay(of: fingerprint, by: context.actor, before: before, atMost: limit) else {
+            throw Problem.wrongState("a replay of \(group) is running; wait for its end")
+        }
+        return Answer(group: group)
+    }
+
+    package func outcome(of _: Answer) -> String? {
+        "A replay of \(limit.map { "up to \(Format.jobs($0))" } ?? "all jobs") was started."
+    }
+}
