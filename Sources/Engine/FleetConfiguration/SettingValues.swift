@@ -199,6 +199,7 @@ struct SettingValues: Sendable {
     private static let otherVariables: Set<String> = [
         fileVariable, "GAIA_BROWSER_IMAGE", "GAIA_CHAOS_NAMESPACE", "GAIA_CHAOS_TARGET", "GAIA_CLOCK_SHIFT_SECONDS",
         "GAIA_FAULT_POINT", "GAIA_IMAGE", "GAIA_OPTIMIZE_SIMULATION", "GAIA_SECRETS", "GAIA_SKIP_PACKAGES",
+        "GAIA_TOKEN", "GAIA_URL",
     ]
     /// Used by tests, and set for programs that jobs run.
     private static let otherPrefixes = ["GAIA_TEST_", "GAIA_SIMULATION_", "GAIA_FUZZ_", "GAIA_JOB_", "GAIA_LOCK_"]

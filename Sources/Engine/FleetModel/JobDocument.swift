@@ -245,6 +245,13 @@ package struct InvalidJobDocument: Error, Sendable, Equatable, CustomStringConve
 
     package init(_ description: String) { self.description = description }
 
+    /// The same error, for a request whose keys are all changed in this way.
+    package func withKey(_ change: (String) -> String) -> InvalidJobDocument {
+        var error = self
+        error.key = key.map(change)
+        return error
+    }
+
     fileprivate func naming(_ text: Substring.UTF8View) -> InvalidJobDocument {
         var error = self
         for member in JSONSlices.members(of: text) ?? [] where member.value.first == UInt8(ascii: "\"") {

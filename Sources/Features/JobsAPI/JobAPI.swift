@@ -9,7 +9,7 @@ import HTTPTypes
 import Hummingbird
 import Logging
 
-/// Performs the requests to `/v1/jobs` and `/v1/schedules`.
+/// Serves the operations on jobs, and lets requests wait for the end of a job.
 ///
 /// Waiting does not poll. When a job ends, its worker sends the result to the reply queue of this process. If the job was
 /// enqueued here, the queue is in its `reply_to`. Otherwise the waiting request adds a row to `gaia.waiter`, which the worker
@@ -18,8 +18,7 @@ import Logging
 /// Results can be lost with the connection to the broker. So all waiting requests read the ledger when the connection is back.
 package final class JobAPI: WebPart {
     let store: FleetStore
-    private let enqueuer: Enqueuer
-    private let refusedSubsystems: [String: String]
+    private let context: WebContext
     private let waits: WaitRegistry
     private let replies: ReplyQueue
     private let backendTimeout: Duration
@@ -32,8 +31,7 @@ package final class JobAPI: WebPart {
 
     init(_ context: WebContext) {
         let configuration = context.configuration
-        (store, enqueuer, logger) = (context.store, context.enqueuer, context.logger)
-        refusedSubsystems = context.settings.features.refusedSubsystems
+        (self.context, store, logger) = (context, context.store, context.logger)
         backendTimeout = configuration.backendTimeout
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
@@ -51,22 +49,15 @@ package final class JobAPI: WebPart {
     package var routes: [RouteGroup] {
         let slashInKey = "the path of a job is /v1/jobs/SUBSYSTEM/KEY; write a '/' in its key as %2F"
         let jobs = RouteGroup(
-            "/v1/jobs", credential: .httpToken, notFound: { $0.count > 2 ? slashInKey : nil },
+            "/v1/jobs", notFound: { $0.count > 2 ? slashInKey : nil },
             [
-                Route(.post, query: ["wait"]) { try await self.enqueue($0) },
-                Route(.get, "{subsystem}/{key}", query: ["wait"]) { try await self.show(Self.identity($0), $0) },
-                Route(.delete, "{subsystem}/{key}", query: ["reason"]) { try await self.cancel(Self.identity($0), $0) },
+                Route(.post, needs: .scoped("enqueue"), query: ["wait"]) { try await self.enqueue($0) },
+                Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), query: ["wait"]) { try await self.show($0) },
             ])
-        return [jobs, scheduleRoutes]
-    }
-
-    private static func identity(_ call: HTTPCall) throws(Problem) -> JobIdentity {
-        let (subsystem, key) = (call.parameter("subsystem"), call.parameter("key"))
-        guard JobType.isSubsystem(subsystem) else {
-            throw .badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
-        }
-        if let flaw = Job.flaw(inKey: key) { throw .badRequest(flaw) }
-        return JobIdentity(subsystem: subsystem, key: key)
+        return [jobs]
+            + context.routes([
+                ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
+            ])
     }
 
     // MARK: Start and shutdown
@@ -102,23 +93,33 @@ package final class JobAPI: WebPart {
             throw Problem.badRequest(error.description)
         }
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
-        let document: JobDocument
-        do { document = try JobDocument(compact: text[...].utf8) } catch {
-            throw Problem(.unprocessableContent, error.description)
-        }
+        let given: JobDocument
+        do { given = try JobDocument(compact: text[...].utf8) } catch { throw EnqueueResult(error).problem }
+        let document = try context.settings.features.admit(given, from: call.caller)
         guard let limit = call.wait else {
-            return try Self.response(await one(document, call, newTo: nil), document)
+            let line = await one(document, call, newTo: nil)
+            try await recordSchedules([document], [line], call)
+            return try Self.response(line, document)
         }
         guard document.cron == nil else {
             throw Problem.badRequest("'wait' does not work with a schedule; remove 'wait' or 'cron'")
         }
+        try call.caller.require(Grant("read", document.job.type.name))
         return try await enqueueAndWait(document, limit, call)
     }
 
+    /// Enqueues a job that was admitted.
     package func one(_ document: JobDocument, _ call: HTTPCall, newTo queue: String?) async -> EnqueueResult {
-        await enqueuer.enqueue(
+        await context.enqueuer.enqueue(
             [.success(document)], producer: Self.producer, traceparent: call.traceparent,
-            repeats: .answered(newTo: queue), refusing: refusedSubsystems)[0]
+            repeats: .answered(newTo: queue))[0]
+    }
+
+    /// Jobs are the traffic of applications, but a schedule is a change to the fleet.
+    private func recordSchedules(_ documents: [JobDocument?], _ lines: [EnqueueResult], _ call: HTTPCall) async throws {
+        for (document, line) in zip(documents, lines) where document?.cron != nil && line.status == .scheduled {
+            try await context.operations(for: call).record(Change("set schedule", on: line.key), outcome: "The schedule was set.")
+        }
     }
 
     private func many(_ text: String, _ call: HTTPCall) async throws -> Response {
@@ -129,9 +130,17 @@ package final class JobAPI: WebPart {
         do { request = try EnqueueRequest(compact: text[...].utf8, atMost: Self.jobsMax) } catch {
             throw Problem(.unprocessableContent, error.description)
         }
-        let lines = await enqueuer.enqueue(
-            request.jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered(),
-            refusing: refusedSubsystems)
+        // One job that the caller cannot send refuses the whole request.
+        let admitted: [Result<JobDocument, InvalidJobDocument>] = try request.jobs.map { job in
+            switch job {
+            case .success(let document): return .success(try context.settings.features.admit(document, from: call.caller))
+            case .failure(let error): return .failure(call.caller.user == nil ? error : error.withKey(call.caller.ownKey))
+            }
+        }
+        let lines = await context.enqueuer.enqueue(
+            admitted, producer: Self.producer, traceparent: call.traceparent, repeats: .answered())
+        // `try?`: invalid jobs are in the answer.
+        try await recordSchedules(admitted.map { try? $0.get() }, lines, call)
         let jobs = "[" + lines.map(\.document).joined(separator: ",") + "]"
         let isOut = !lines.isEmpty && lines.allSatisfy { $0.status == .failed || $0.status == .unknown }
         if isOut {
@@ -148,34 +157,11 @@ package final class JobAPI: WebPart {
 
     /// The response for one job, without waiting for it.
     private static func response(_ line: EnqueueResult, _ document: JobDocument) throws -> Response {
-        func problem(_ problem: Problem) -> Problem {
-            var problem = problem
-            problem.members = [("key", line.key), ("job_type", line.type), ("outcome", line.status.rawValue)]
-            return problem
-        }
-        let message = line.message ?? ""
-        switch line.status {
-        case .queued, .scheduled, .duplicate:
-            let place =
-                document.cron == nil
-                ? "/v1/jobs/\(document.job.type.subsystem)/\(encoded(line.key))" : "/v1/schedules/\(encoded(line.key))"
-            return .json(
-                line.status == .duplicate ? .ok : .accepted, Array(line.document.utf8), [.location: place])
-        case .conflict: throw problem(Problem(.conflict, "\(message); choose another key"))
-        case .invalid: throw problem(Problem(.unprocessableContent, message))
-        case .failed: throw problem(.unavailable("the job was not enqueued; send the same request again: \(message)"))
-        case .unknown: throw problem(.unavailable(message))
-        }
-    }
-
-    /// Percent-encodes a path segment (RFC 3986).
-    static func encoded(_ text: String) -> String {
-        let plain = Set("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~".utf8)
-        let digits = Array("0123456789ABCDEF".utf8)
-        return String(
-            decoding: text.utf8.flatMap { byte in
-                plain.contains(byte) ? [byte] : [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
-            }, as: UTF8.self)
+        guard line.isSafe else { throw line.problem }
+        let place = document.cron == nil ? "/v1/jobs/\(document.job.type.subsystem)/" : "/v1/schedules/"
+        return .json(
+            line.status == .duplicate ? .ok : .accepted, Array(line.document.utf8),
+            [.location: place + line.key.percentEncoded])
     }
 
     // MARK: Wait
@@ -189,25 +175,16 @@ package final class JobAPI: WebPart {
             let line = await one(document, call, newTo: replyQueue)
             guard line.isSafe else { return try Self.response(line, document) }
             if let refusal = try await end(of: wait, within: limit, isSubscribed: line.status == .queued, document) {
-                var problem = Problem(
-                    refusal.reason == "conflict" ? .conflict : .unprocessableContent, refusal.message)
-                problem.members = [
-                    ("key", line.key), ("job_type", line.type), ("outcome", "rejected"), ("reason", refusal.reason),
-                ]
-                throw problem
+                let status: EnqueueResult.Status = refusal.reason == "conflict" ? .conflict : .invalid
+                throw EnqueueResult(key: line.key, type: line.type, status: status, message: refusal.message).problem
             }
             // Read the ledger after a timeout too: the message about the job's end may have been lost.
             if let record = try await record(document.job.identity), JobState(rawValue: record.state)?.isFinal == true {
+                // Another job can have taken the key while this one was in its queue.
+                try call.caller.require(Grant("read", record.type))
                 return .json(.ok, record.document)
             }
             return try Self.response(line, document)
-        }
-    }
-
-    private func showAndWait(_ identity: JobIdentity, _ limit: Duration, _ call: HTTPCall) async throws -> Response {
-        try await waiting(for: identity, call) { wait in
-            _ = try await end(of: wait, within: limit, isSubscribed: false, nil)
-            return try await present(identity)
         }
     }
 
@@ -273,49 +250,25 @@ package final class JobAPI: WebPart {
 
     // MARK: Show
 
-    private func show(_ identity: JobIdentity, _ call: HTTPCall) async throws -> Response {
-        guard let limit = call.wait else { return try await present(identity) }
-        return try await showAndWait(identity, limit, call)
-    }
-
-    private func present(_ identity: JobIdentity) async throws -> Response {
-        guard let record = try await record(identity) else {
-            throw Problem(
-                .notFound,
-                "no job has this key yet; a job that was just enqueued is unknown until a worker gets it: use 'wait'"
-            )
+    private func show(_ call: HTTPCall) async throws -> Response {
+        let (subsystem, key) = (call.parameter("subsystem"), call.parameter("key"))
+        let (request, operations) = (ShowJob(JobIdentity(subsystem: subsystem, key: key)), context.operations(for: call))
+        func present() async throws -> Response {
+            try request.response(await retryingOnce { try await request.perform(in: operations) })
         }
-        return .json(.ok, record.document)
+        guard let limit = call.wait else { return try await present() }
+        try operations.require("read", within: subsystem)
+        let (identity, record) = try await retryingOnce { try await operations.job(subsystem, key) }
+        if let record { try operations.require(Grant("read", record.type)) }
+        // With a user's prefix, a key can be too long for any job.
+        guard Job.flaw(inKey: identity.key) == nil else { return try await present() }
+        return try await waiting(for: identity, call) { wait in
+            _ = try await end(of: wait, within: limit, isSubscribed: false, nil)
+            return try await present()
+        }
     }
 
     package func record(_ identity: JobIdentity) async throws -> JobRecord? {
         try await retryingOnce { try await store.job(identity.key, subsystem: identity.subsystem) }.first
-    }
-
-    // MARK: Cancel
-
-    /// The ledger stores at most this many characters.
-    private static let reasonMax = 500
-
-    private func cancel(_ identity: JobIdentity, _ call: HTTPCall) async throws -> Response {
-        let reason = call.target.text("reason") ?? "cancelled over HTTP"
-        guard reason.unicodeScalars.count <= Self.reasonMax, !reason.utf8.contains(0) else {
-            throw Problem.badRequest("a reason can have at most \(Self.reasonMax) characters, and no NUL")
-        }
-        let answer = try await retryingOnce { try await store.cancel(identity, reason: reason) }
-        var json = JSONWriter()
-        json.beginObject()
-        json.member("subsystem", identity.subsystem)
-        json.member("key", identity.key)
-        json.member("outcome", answer.rawValue)
-        json.endObject()
-        switch answer {
-        case .cancelled, .noted: return .json(.ok, json.bytes)
-        case .requested: return .json(.accepted, json.bytes)
-        case .finished:
-            var problem = Problem(.conflict, "the job has already ended; GET this path shows its result")
-            problem.members = [("key", identity.key), ("outcome", answer.rawValue)]
-            throw problem
-        }
     }
 }

@@ -19,7 +19,7 @@ extension Features {
         if !isGranted { try caller.require(Grant("enqueue", type.name)) }
         try refuseInternal(type)
         // A schedule replaces any other with its name, and outlives the token.
-        if document.cron != nil { try caller.require(Grant("operate")) }
+        if document.cron != nil { try caller.require(.operate) }
         if let queue = document.job.replyTo {
             try caller.require(Grant("read", type.name))
             // A result in a queue of the fleet would be taken for a job or a request.

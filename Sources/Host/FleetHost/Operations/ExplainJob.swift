@@ -16,9 +16,7 @@ package struct ExplainJob: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/job-explanations", needs: .grant(Grant("view")), members: ["key", "subsystem"])
-    /// Each opens a connection to the broker.
-    private static let share = Share("explanations", total: 8, perPrincipal: 2, perStranger: 0, setting: "")
+        .get, "/v1/job-explanations", needs: .grant(.view), members: ["key", "subsystem"])
     let key: String
     let subsystem: String?
 
@@ -26,9 +24,7 @@ package struct ExplainJob: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> Answer {
         // An explanation names other jobs.
-        if context.confinedUser != nil { try context.require(Grant("operate")) }
-        let portion = try context.caller.map { try Self.share.take(for: $0) }
-        defer { portion?.giveBack() }
+        if context.confinedUser != nil { try context.require(.operate) }
         let records = try await context.jobs(named: key, in: subsystem)
         let answer = try await AMQPSession.withConnection(try context.amqp()) { broker in
             try await JobFinder(context: context, broker: broker, key: key, subsystem: subsystem).answer(records)

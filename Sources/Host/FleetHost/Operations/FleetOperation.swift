@@ -47,8 +47,7 @@ extension FleetOperation {
         try await check(in: context)
         // What users do with their own jobs is the traffic of an application, and would put their ids on record.
         guard let change, context.confinedUser == nil else { return try await run(in: context) }
-        let actor = context.caller == nil ? context.actor : "\(context.actor) (API)"
-        return try await context.store.record(change, by: actor, outcome: outcome) { try await run(in: context) }
+        return try await context.store.record(change, by: context.actorAndEntrance, outcome: outcome) { try await run(in: context) }
     }
 }
 
@@ -56,7 +55,7 @@ extension FleetOperation {
 package struct Endpoint: Sendable {
     let method: HTTPRequest.Method
     let path: String
-    let needs: Route.Needs
+    let needs: Need
     let members, numbers: [String]
 
     /// - Parameters:
@@ -64,7 +63,7 @@ package struct Endpoint: Sendable {
     ///   - members: the other members. They are in the query for GET and DELETE, and otherwise in the body.
     ///   - numbers: those in the query that are numbers or Booleans.
     package init(
-        _ method: HTTPRequest.Method, _ path: String, needs: Route.Needs, members: [String] = [], numbers: [String] = []
+        _ method: HTTPRequest.Method, _ path: String, needs: Need, members: [String] = [], numbers: [String] = []
     ) {
         (self.method, self.path, self.needs, self.numbers) = (method, path, needs, numbers)
         self.members = members + numbers.filter { !members.contains($0) }
@@ -90,8 +89,15 @@ package struct OperationContext: Sendable {
     /// Who asks, for people.
     package var actor: String { caller.map { $0.user == nil ? $0.name : $0.principal } ?? FleetStore.commandActor }
 
+    fileprivate var actorAndEntrance: String { caller == nil ? actor : "\(actor) (API)" }
+
+    /// Shows a change under Activity that has already happened.
+    package func record(_ change: Change, outcome: String) async throws {
+        try await store.record(change, by: actorAndEntrance, outcome: { _ in outcome }) {}
+    }
+
     /// The user of a token that reaches only that user's jobs. Operators reach all.
-    package var confinedUser: String? { caller.flatMap { $0.has(Grant("operate")) ? nil : $0.user } }
+    package var confinedUser: String? { caller.flatMap { $0.has(.operate) ? nil : $0.user } }
 
     package func amqp() throws -> AMQPConfiguration { try broker ?? settings.amqp("gaia") }
 

@@ -16,7 +16,8 @@ extension OperationContext {
         }
         if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
         let record = try await jobs(key, in: subsystem).first
-        return (record?.identity ?? JobIdentity(subsystem: subsystem, key: ownKey(key) ?? key), record)
+        let absent = JobIdentity(subsystem: subsystem, key: confinedUser == nil ? key : ownKey(key) ?? key)
+        return (record?.identity ?? absent, record)
     }
 
     private func ownKey(_ key: String) -> String? { caller.flatMap { $0.user == nil ? nil : $0.ownKey(key) } }
@@ -40,7 +41,7 @@ extension OperationContext {
             throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
         }
         func visible(_ records: [JobRecord]) -> [JobRecord] {
-            records.filter { has(Grant("view")) || has(Grant("read", $0.type)) }
+            records.filter { has(.view) || has(Grant("read", $0.type)) }
         }
         let found = visible(try await jobs(key, in: subsystem))
         guard found.isEmpty, subsystem == nil, let job = JobIdentity(key) else { return found }
@@ -75,7 +76,7 @@ package struct ShowJob: FleetOperation {
     package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
 
     package func check(in context: OperationContext) throws {
-        if !context.has(Grant("view")) { try context.require("read", within: subsystem) }
+        if !context.has(.view) { try context.require("read", within: subsystem) }
     }
 
     package func run(in context: OperationContext) async throws -> RawJSON {
@@ -84,7 +85,7 @@ package struct ShowJob: FleetOperation {
                 .notFound,
                 "no job has this key yet; a job that was just enqueued is unknown until a worker gets it: use 'wait'")
         }
-        if !context.has(Grant("view")) { try context.require(Grant("read", record.type)) }
+        if !context.has(.view) { try context.require(Grant("read", record.type)) }
         return context.document(of: record)
     }
 }
@@ -127,7 +128,7 @@ package struct ListJobs: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/jobs", needs: .grant(Grant("view")), members: ["key", "type", "subject", "state", "after"])
+        .get, "/v1/jobs", needs: .grant(.view), members: ["key", "type", "subject", "state", "after"])
     private static let searchTime: Duration = .milliseconds(100)
     let key, type, subject, state: String?
     package var after: String?
@@ -142,7 +143,7 @@ package struct ListJobs: FleetOperation {
             throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
         }
         // Even its cursor would tell a user the keys of others.
-        if context.confinedUser != nil { try context.require(Grant("operate")) }
+        if context.confinedUser != nil { try context.require(.operate) }
         let search = JobSearch(
             key: key ?? "", type: type ?? "", subject: subject ?? "", state: state.flatMap { JobState(rawValue: $0) },
             isBlocked: state == "blocked")
@@ -221,7 +222,7 @@ package struct CancelJob: FleetOperation {
 /// Runs a failed job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(Grant("operate")), members: ["payload", "patch", "token"])
+        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), members: ["payload", "patch", "token"])
     let subsystem, key: String
     let payload, patch: RawJSON?
     let token: Int64?
@@ -283,7 +284,7 @@ package struct ReplayGroup: FleetOperation {
     package struct Answer: Codable, Sendable { package let group: String }
 
     package static let endpoint = Endpoint(
-        .post, "/v1/failures/{group}/replay", needs: .grant(Grant("operate")), members: ["limit"])
+        .post, "/v1/failures/{group}/replay", needs: .grant(.operate), members: ["limit"])
     let group: String
     let limit: Int?
     /// Microseconds since 1970. A page sets it, because its reader has not seen the jobs that failed later.
