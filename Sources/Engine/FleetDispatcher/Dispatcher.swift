@@ -124,7 +124,8 @@ package final class Dispatcher: Service {
         let requestStore = FleetStore(pool: requestPool)
         let requests = EnqueueService(
             store: requestStore, publisher: publisher, consumer: consumer, name: configuration.name,
-            payloadBytesMax: configuration.payloadBytesMax, check: configuration.jobCheck, metrics: self.requests, logger: logger)
+            payloadBytesMax: configuration.payloadBytesMax, check: configuration.jobCheck, metrics: self.requests,
+            logger: logger)
         let unroutable = UnroutableService(
             store: requestStore, publisher: publisher, configuration: configuration, logger: logger)
         let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())

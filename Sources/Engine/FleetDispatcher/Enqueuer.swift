@@ -39,7 +39,9 @@ package struct EnqueueResult: Sendable, Equatable {
     }
 
     /// The answer for a job that could not be read.
-    package init(_ error: InvalidJobDocument) { self.init(key: "", type: "", status: .invalid, message: error.description) }
+    package init(_ error: InvalidJobDocument) {
+        self.init(key: "", type: "", status: .invalid, message: error.description)
+    }
 
     /// Why the job was refused, for programs. Nil if it was not.
     package var code: String? {
@@ -99,7 +101,8 @@ package struct Enqueuer: Sendable {
 
     /// - Parameter patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
     ///   time limit for the broker.
-    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, check: JobCheck, patience: Duration) {
+    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, check: JobCheck, patience: Duration)
+    {
         self.store = store
         self.publisher = publisher
         self.payloadBytesMax = payloadBytesMax

@@ -52,7 +52,9 @@ package final class JobAPI: WebPart {
             "/v1/jobs", notFound: { $0.count > 2 ? slashInKey : nil },
             [
                 Route(.post, needs: .scoped("enqueue"), query: ["wait"]) { try await self.enqueue($0) },
-                Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), query: ["wait"]) { try await self.show($0) },
+                Route(.get, "{subsystem}/{key}", needs: .scoped("read", "view"), query: ["wait"]) {
+                    try await self.show($0)
+                },
             ])
         return [jobs]
             + context.routes([
@@ -118,7 +120,8 @@ package final class JobAPI: WebPart {
     /// Jobs are the traffic of applications, but a schedule is a change to the fleet.
     private func recordSchedules(_ documents: [JobDocument?], _ lines: [EnqueueResult], _ call: HTTPCall) async throws {
         for (document, line) in zip(documents, lines) where document?.cron != nil && line.status == .scheduled {
-            try await context.operations(for: call).record(Change("set schedule", on: line.key), outcome: "The schedule was set.")
+            try await context.operations(for: call).record(
+                Change("set schedule", on: line.key), outcome: "The schedule was set.")
         }
     }
 
@@ -133,8 +136,10 @@ package final class JobAPI: WebPart {
         // One job that the caller cannot send refuses the whole request.
         let admitted: [Result<JobDocument, InvalidJobDocument>] = try request.jobs.map { job in
             switch job {
-            case .success(let document): return .success(try context.settings.features.admit(document, from: call.caller))
-            case .failure(let error): return .failure(call.caller.user == nil ? error : error.withKey(call.caller.ownKey))
+            case .success(let document):
+                return .success(try context.settings.features.admit(document, from: call.caller))
+            case .failure(let error):
+                return .failure(call.caller.user == nil ? error : error.withKey(call.caller.ownKey))
             }
         }
         let lines = await context.enqueuer.enqueue(
@@ -252,7 +257,9 @@ package final class JobAPI: WebPart {
 
     private func show(_ call: HTTPCall) async throws -> Response {
         let (subsystem, key) = (call.parameter("subsystem"), call.parameter("key"))
-        let (request, operations) = (ShowJob(JobIdentity(subsystem: subsystem, key: key)), context.operations(for: call))
+        let (request, operations) = (
+            ShowJob(JobIdentity(subsystem: subsystem, key: key)), context.operations(for: call)
+        )
         func present() async throws -> Response {
             try request.response(await retryingOnce { try await request.perform(in: operations) })
         }

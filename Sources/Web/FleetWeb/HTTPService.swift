@@ -68,7 +68,8 @@ package final class HTTPService: Service {
             reservedStore: reservedStore, authenticator: authenticator, publisher: publisher,
             enqueuer: Enqueuer(
                 store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
-                check: configuration.jobCheck, patience: configuration.backendTimeout), metrics: metrics, logger: logger)
+                check: configuration.jobCheck, patience: configuration.backendTimeout), metrics: metrics, logger: logger
+        )
         for make in parts { if let part = try make(context) { context.parts.append(part) } }
         self.context = context
         let channels = Set(context.parts.flatMap { $0.notifications.keys }).sorted()

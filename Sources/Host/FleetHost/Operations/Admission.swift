@@ -52,7 +52,8 @@ extension Features {
     private static func own(_ document: JobDocument, by user: String, _ caller: Caller) throws -> JobDocument {
         var job = document.job
         guard ExactText(job.subject ?? user) == ExactText(user) else {
-            throw Problem(.forbidden, code: "other_subject", "a user's token sends jobs only for that user; remove 'subject'")
+            throw Problem(
+                .forbidden, code: "other_subject", "a user's token sends jobs only for that user; remove 'subject'")
         }
         guard document.delay ?? .zero <= userDelayMax else {
             throw Problem(.forbidden, code: "delay_too_long", "a user's token can delay a job by at most 7 days")
@@ -61,14 +62,17 @@ extension Features {
         func key(_ given: String) throws -> String {
             let key = caller.ownKey(given)
             guard let flaw = Job.flaw(inKey: key) else { return key }
-            throw EnqueueResult(key: given, type: document.job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)").problem
+            throw EnqueueResult(
+                key: given, type: document.job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)"
+            ).problem
         }
         if document.cron == nil { job.key = try key(job.key) }
         let after = try document.after.map { upstream in
             let name = try Upstream.identity(upstream.job)
             return Upstream(JobIdentity(subsystem: name.subsystem, key: try key(name.key)), always: upstream.always)
         }
-        return JobDocument(job: job, payload: document.payload, delay: document.delay, cron: document.cron, after: after)
+        return JobDocument(
+            job: job, payload: document.payload, delay: document.delay, cron: document.cron, after: after)
     }
 }
 
@@ -83,7 +87,9 @@ extension Caller {
 
 extension WebContext {
     /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for a route that stores the job without the ``Enqueuer``.
-    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) async throws -> JobDocument {
+    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) async throws
+        -> JobDocument
+    {
         let admitted = try settings.features.admit(document, from: caller, isGranted: isGranted)
         try admitted.refuse(because: await enqueuer.refusal(of: admitted))
         return admitted

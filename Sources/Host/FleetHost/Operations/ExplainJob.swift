@@ -30,7 +30,8 @@ package struct ExplainJob: FleetOperation {
             try await JobFinder(context: context, broker: broker, key: key, subsystem: subsystem).answer(records)
         }
         if answer.explanations.isEmpty {
-            let text = "no job '\(key)' was found: it is not in the ledger, not dead-lettered, and all job queues are empty"
+            let text =
+                "no job '\(key)' was found: it is not in the ledger, not dead-lettered, and all job queues are empty"
             throw Problem(.notFound, (answer.notes + [text]).joined(separator: "; "))
         }
         return answer

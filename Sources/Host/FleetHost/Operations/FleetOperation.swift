@@ -47,7 +47,9 @@ extension FleetOperation {
         try await check(in: context)
         // What users do with their own jobs is the traffic of an application, and would put their ids on record.
         guard let change, context.confinedUser == nil else { return try await run(in: context) }
-        return try await context.store.record(change, by: context.actorAndEntrance, outcome: outcome) { try await run(in: context) }
+        return try await context.store.record(change, by: context.actorAndEntrance, outcome: outcome) {
+            try await run(in: context)
+        }
     }
 }
 

@@ -12,7 +12,8 @@ extension OperationContext {
     /// - Returns: no record if there is none, or if it belongs to somebody else. The caller cannot tell which.
     package func job(_ subsystem: String, _ key: String) async throws -> (identity: JobIdentity, record: JobRecord?) {
         guard JobType.isSubsystem(subsystem) else {
-            throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
+            throw Problem.badRequest(
+                "'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
         }
         if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
         let record = try await jobs(key, in: subsystem).first
@@ -38,7 +39,8 @@ extension OperationContext {
     /// The jobs with a key that the caller can see. `SUBSYSTEM/KEY` works too, as status and logs print it.
     func jobs(named key: String, in subsystem: String?) async throws -> [JobRecord] {
         if let subsystem, !JobType.isSubsystem(subsystem) {
-            throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
+            throw Problem.badRequest(
+                "'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
         }
         func visible(_ records: [JobRecord]) -> [JobRecord] {
             records.filter { has(.view) || has(Grant("read", $0.type)) }
@@ -178,7 +180,9 @@ package struct CancelJob: FleetOperation {
     let subsystem, key: String
     let reason: String?
 
-    package init(_ job: JobIdentity, reason: String) { (subsystem, key, self.reason) = (job.subsystem, job.key, reason) }
+    package init(_ job: JobIdentity, reason: String) {
+        (subsystem, key, self.reason) = (job.subsystem, job.key, reason)
+    }
 
     package var change: Change? { Change("cancel", on: "\(subsystem)/\(key)") }
 
@@ -196,7 +200,8 @@ package struct CancelJob: FleetOperation {
         try context.require(Grant("cancel", subsystem))
         let known = try await context.store.knownTypes().subsystems.union(context.settings.features.subsystems)
         guard known.contains(subsystem) else {
-            throw Problem(.notFound, "there is no subsystem '\(subsystem)'; name the job's own with --subsystem, or in the path")
+            throw Problem(
+                .notFound, "there is no subsystem '\(subsystem)'; name the job's own with --subsystem, or in the path")
         }
     }
 
@@ -238,12 +243,15 @@ package struct ReplayJob: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> RawJSON {
         guard let record = try await context.job(subsystem, key).record else {
-            throw Problem(.notFound, "the ledger has no job \(subsystem)/\(key); to see the failed jobs: gaia job list --state discarded")
+            throw Problem(
+                .notFound,
+                "the ledger has no job \(subsystem)/\(key); to see the failed jobs: gaia job list --state discarded")
         }
         try context.settings.features.require(subsystems: [subsystem])
         let changed = try await changedPayload(of: record, context)
         guard try await context.store.replay([(record.identity, changed)], token: token) == [.replayed] else {
-            throw Problem.wrongState("\(record.identity) is not discarded, or has run again since; see: gaia job show \(record.identity)")
+            throw Problem.wrongState(
+                "\(record.identity) is not discarded, or has run again since; see: gaia job show \(record.identity)")
         }
         return context.document(of: try await context.job(subsystem, key).record ?? record)
     }
@@ -304,12 +312,14 @@ package struct ReplayGroup: FleetOperation {
             let job = try await context.store.discardedJobs(.group(fingerprint), atMost: 1, withPayloads: false).first
         else {
             if cutoff != nil { throw Problem.wrongState("no failed jobs have this cause now") }
-            throw Problem(.notFound, "there is no group of failed jobs '\(group.prefix(100))'; to see all: gaia dead list")
+            throw Problem(
+                .notFound, "there is no group of failed jobs '\(group.prefix(100))'; to see all: gaia dead list")
         }
         try context.settings.features.require(subsystems: [job.identity.subsystem])
         let now = try await context.store.now()
         let before = cutoff.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0) } ?? now
-        guard try await context.store.startReplay(of: fingerprint, by: context.actor, before: before, atMost: limit) else {
+        guard try await context.store.startReplay(of: fingerprint, by: context.actor, before: before, atMost: limit)
+        else {
             throw Problem.wrongState("a replay of \(group) is running; wait for its end")
         }
         return Answer(group: group)

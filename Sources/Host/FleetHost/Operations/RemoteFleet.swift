@@ -39,7 +39,8 @@ package struct RemoteFleet: Sendable {
         let json = try await send(endpoint.method.rawValue, path, body: body)
         if let answer = json as? Request.Answer { return answer }
         do { return try PayloadCoding.decode(Request.Answer.self, from: Array(json.text.utf8)) } catch {
-            throw ProcessFailure(.unavailable, "the answer of \(url) cannot be read: \(error); use the fleet's version of gaia")
+            throw ProcessFailure(
+                .unavailable, "the answer of \(url) cannot be read: \(error); use the fleet's version of gaia")
         }
     }
 
@@ -66,7 +67,8 @@ package struct RemoteFleet: Sendable {
         let json = RawJSON(unchecked: isJSON ? String(decoding: response.body, as: UTF8.self) : "null")
         if isJSON, response.status < 300 { return json }
         guard let detail = json["detail"]?.string, (400...599).contains(response.status) else {
-            throw ProcessFailure(.unavailable, "\(url) answered \(response.status), but not as gaia web does; check GAIA_URL")
+            throw ProcessFailure(
+                .unavailable, "\(url) answered \(response.status), but not as gaia web does; check GAIA_URL")
         }
         let advice = response.status == 401 ? "; check GAIA_TOKEN" : ""
         var problem = Problem(.init(code: response.status), code: json["code"]?.string ?? "", detail + advice)
@@ -84,7 +86,8 @@ extension String {
         // Clients remove the segments "." and "..".
         let isDots = self == "." || self == ".."
         let bytes = utf8.flatMap { byte in
-            plain.contains(byte) && !isDots ? [byte] : [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
+            plain.contains(byte) && !isDots
+                ? [byte] : [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
         }
         return String(decoding: bytes, as: UTF8.self)
     }
