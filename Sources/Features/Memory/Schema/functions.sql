@@ -268,6 +268,7 @@ language plpgsql as $$
 declare
     u gaia.memory_user;
     deleted integer;
+    freed bigint;
 begin
     select * into u from gaia.memory_user where name = person or principal = 'user:' || person limit 1 for update;
     if not found then
@@ -275,9 +276,12 @@ begin
     elsif u.memories <= memories_max then
         return gaia.memory_delete(u.principal, u.name, null);
     end if;
-    delete from gaia.memory where id = any (array(select id from gaia.memory where owner = u.id order by id limit memories_max));
-    get diagnostics deleted = row_count;
-    update gaia.memory_user set memories = memories - memories_max, vector_removals = vector_removals + 1 where id = u.id;
+    with gone as (
+        delete from gaia.memory m where id = any (array(select id from gaia.memory where owner = u.id order by id limit memories_max))
+        returning gaia.memory_bytes(m) as bytes)
+    select count(*), coalesce(sum(bytes), 0) into deleted, freed from gone;
+    update gaia.memory_user set memories = memories - memories_max, bytes = bytes - freed, vector_removals = vector_removals + 1
+    where id = u.id;
     return deleted;
 end $$;
 
