@@ -5,7 +5,7 @@ import Foundation
 
 /// The client side of the pull protocol, for `gaia mcp`, benchmarks and fault injection.
 ///
-/// Every request can be repeated. So after a lost connection or a status of 5xx, the client sends the same request again.
+/// Every request can be repeated. So after a lost connection or a status of 429 or 5xx, the client sends the same request again.
 package struct PullClient: Sendable {
     /// The response to a registration.
     package struct Registration: Sendable {
@@ -78,7 +78,7 @@ package struct PullClient: Sendable {
     /// All live sessions and their tasks.
     package func sessions() async throws -> [JSONValue] { try await send("/v1/sessions", nil)["sessions"]?.array ?? [] }
 
-    /// Sends any request with the access token.
+    /// Sends any request with the token.
     ///
     /// - Parameter method: nil for POST, or for GET if there is no body.
     package func send(_ path: String, _ body: [UInt8]?, method: String? = nil, wait: Int = 0) async throws -> JSONValue
@@ -88,7 +88,7 @@ package struct PullClient: Sendable {
             (name: "Authorization", value: "Bearer \(token)"), (name: "Content-Type", value: "application/json"),
         ]
         return try await RetryLoop(cap: .seconds(1), limit: patience)(
-            isHopeless: { ($0 as? Failure).map { $0.status < 500 && $0.status != 408 } ?? false },
+            isHopeless: { ($0 as? Failure).map { $0.status < 500 && (![408, 429].contains($0.status) || $0.code == .tooManyWorkers) } ?? false },
             {
                 let url = urls[tries % urls.count] + path + (wait > 0 ? "?wait=\(wait)" : "")
                 tries += 1
