@@ -8,7 +8,7 @@ handle() { jq '{greeting: "Hello, \(.payload.name)!"}'; }
 
 post() { # PATH BODY. Repeats a request until it is answered. A lost lease or job is not an error.
     until reply=$(curl -sS -m 10 -w '%{http_code}' -H @<(echo "Authorization: Bearer $token") \
-        -H 'Content-Type: application/json' --data-binary @- "$url$1" <<<"$2") && [[ $reply != *5?? ]]; do sleep 1; done
+        -H 'Content-Type: application/json' --data-binary @- "$url$1" <<<"$2") && [[ $reply != *5?? && $reply != *429 ]]; do sleep 1; done
     if [[ $reply == *2?? || ($1 && $reply == *40[49]) ]]; then echo "${reply%???}"; else echo "${reply%???}" >&2; return 1; fi
 }
 send() { post "/$(jq .worker <<<"$me")/$1" "$(jq '{epoch} + input' <<<"$me ${2:-null}")"; } # VERB [MEMBERS]

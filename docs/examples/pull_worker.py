@@ -12,7 +12,7 @@ def post(path, **body):  # Repeats a request until it is answered. Returns {} if
         try:
             return json.load(urllib.request.urlopen(request, timeout=10))
         except (OSError, http.client.HTTPException) as error:
-            if getattr(error, "code", 500) < 500:
+            if getattr(error, "code", 500) < 500 and error.code != 429:
                 return {} if path and error.code in (404, 409) else sys.exit(error.read().decode())
             print("trying again:", error, file=sys.stderr)
             time.sleep(1)

@@ -70,9 +70,10 @@ struct SessionCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                guard try await settings.load().withMigratedStore("gaia session", { try await $0.drain(session: name) })
-                else {
-                    throw missing(name)
+                try await settings.load().withMigratedStore("gaia session") { store in
+                    try await store.recordCommand("drain", on: name) {
+                        guard try await store.drain(session: name) else { throw missing(name) }
+                    }
                 }
                 Terminal.print("\(name) gets no new tasks")
             }
@@ -91,9 +92,11 @@ struct SessionCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 try await settings.load().withMigratedStore("gaia session") { store in
+                    try await store.recordCommand("answer", on: name) {
                     if try await store.answer(session: name, with: text) { return }
                     if try await store.sessions(named: name).isEmpty { throw missing(name) }
                     throw ProcessFailure(.refused, "\(name) has not asked anything")
+}
                 }
                 Terminal.print("\(name) gets the answer with its next heartbeat")
             }
