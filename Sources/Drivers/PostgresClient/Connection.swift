@@ -76,6 +76,8 @@ final class Connection {
     /// Whether epoll currently watches for writability.
     var isWatchedForWrite = false
     var lease: Lease?
+    /// The ``PostgresPool/client`` that got it last.
+    var client: String?
     /// Whether the lease has ended while some of its work is still in flight.
     var isReleasing = false
     /// Starts a cancel request. Returns false if that failed.

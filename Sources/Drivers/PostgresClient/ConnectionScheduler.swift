@@ -1,37 +1,65 @@
 import DequeModule
 
-/// Callers that wait for a connection: first in, first out, with a deadline each, and at most `limit`.
+/// Callers that wait for a connection, with a deadline each, and at most `limit`. Clients take turns; the callers of one client
+/// are first in, first out.
 package struct WaiterQueue<Waiter> {
-    private var queue = Deque<(waiter: Waiter, deadline: MonotonicInstant)>()
+    private var queues: [String?: Deque<(waiter: Waiter, deadline: MonotonicInstant)>] = [:]
+    /// The clients that wait, the next one first.
+    private var turns = Deque<String?>()
     package let limit: Int
+    package private(set) var count = 0
 
     package init(limit: Int) { self.limit = limit }
 
-    package var count: Int { queue.count }
-    /// All callers wait equally long, so the first one expires first.
-    package var nextDeadline: MonotonicInstant? { queue.first?.deadline }
+    /// All callers wait equally long, so the first one of a client expires first.
+    package var nextDeadline: MonotonicInstant? { queues.values.lazy.map { $0[0].deadline }.min() }
 
     /// - Returns: false if the queue is full.
-    package mutating func append(_ waiter: Waiter, deadline: MonotonicInstant) -> Bool {
-        guard queue.count < limit else { return false }
-        queue.append((waiter, deadline))
+    package mutating func append(_ waiter: Waiter, of client: String? = nil, deadline: MonotonicInstant) -> Bool {
+        guard count < limit else { return false }
+        if queues[client] == nil { turns.append(client) }
+        queues[client, default: []].append((waiter, deadline))
+        count += 1
         return true
     }
 
-    package mutating func popFirst() -> Waiter? { queue.popFirst()?.waiter }
+    /// - Parameter skipped: a client that cannot have its turn now.
+    package mutating func popFirst(except skipped: String? = nil) -> Waiter? {
+        guard let turn = turns.firstIndex(where: { $0 == nil || $0 != skipped }) else { return nil }
+        let client = turns.remove(at: turn)
+        turns.append(client)
+        return remove(at: 0, of: client)
+    }
 
     package mutating func popExpired(_ now: MonotonicInstant) -> Waiter? {
-        guard let first = queue.first, first.deadline <= now else { return nil }
-        return queue.popFirst()?.waiter
+        guard let turn = turns.firstIndex(where: { queues[$0]?.first.map { $0.deadline <= now } == true }) else {
+            return nil
+        }
+        return remove(at: 0, of: turns[turn])
     }
 
     package mutating func remove(where matches: (Waiter) -> Bool) -> Waiter? {
-        queue.firstIndex { matches($0.waiter) }.map { queue.remove(at: $0).waiter }
+        for client in turns {
+            if let index = queues[client]?.firstIndex(where: { matches($0.waiter) }) {
+                return remove(at: index, of: client)
+            }
+        }
+        return nil
     }
 
     package mutating func removeAll() -> [Waiter] {
-        defer { queue.removeAll() }
-        return queue.map(\.waiter)
+        defer { self = WaiterQueue(limit: limit) }
+        return queues.values.joined().map(\.waiter)
+    }
+
+    private mutating func remove(at index: Int, of client: String?) -> Waiter? {
+        let waiter = queues[client]?.remove(at: index).waiter
+        count -= 1
+        if queues[client]?.isEmpty == true, let turn = turns.lastIndex(of: client) {
+            queues[client] = nil
+            turns.remove(at: turn)
+        }
+        return waiter
     }
 }
 

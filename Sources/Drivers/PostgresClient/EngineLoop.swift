@@ -133,7 +133,7 @@ final class EngineLoop {
         case .ended: return outbox.put(unit, .failure(.poolClosed))
         case .waiting, .running: break
         }
-        if !waiters.append(unit, deadline: now + configuration.acquireTimeout) {
+        if !waiters.append(unit, of: unit.client, deadline: now + configuration.acquireTimeout) {
             let error = PostgresError(
                 kind: .acquireTimeout, message: "\(waiters.limit) callers are already waiting for a connection",
                 hint: "use fewer concurrent callers or a larger pool")
@@ -303,12 +303,15 @@ final class EngineLoop {
     // MARK: Assigning work
 
     private func dispatch() {
-        while let token = free.last, let connection = connections[token], let unit = waiters.popFirst() {
+        while let token = free.last, let connection = connections[token],
+            let unit = waiters.popFirst(except: clientWithAllOthers)
+        {
             if unit.isCancelled {
                 outbox.put(unit, .failure(.cancelled))
                 continue
             }
             free.removeLast()
+            connection.client = unit.client
             if case .lease(let lease) = unit.content {
                 lease.granted(backendProcessID: connection.backendProcessID)
                 connection.lease = lease
@@ -319,6 +322,14 @@ final class EngineLoop {
             }
             dirty.insert(token)
         }
+    }
+
+    /// The client that has all connections but the last free one.
+    private var clientWithAllOthers: String? {
+        guard free.count == 1, connections.count > 2 else { return nil }
+        let others = connections.values.lazy.filter { [free] in $0.token != free[0] }
+        guard let client = others.first?.client else { return nil }
+        return others.allSatisfy { $0.client == client } ? client : nil
     }
 
     // MARK: Deadlines

@@ -9,6 +9,10 @@ import Logging
 /// Every call waits for a free connection, at most ``PostgresConfiguration/acquireTimeout``, and then for its answer. Cancelling
 /// the task cancels the statement on the server.
 package final class PostgresPool: Sendable {
+    /// For whom the current task works. Clients that wait for a connection take turns, and none gets all connections of a pool
+    /// with more than two. Nil for the process itself, which can use all.
+    @TaskLocal package static var client: String?
+
     private let engine: Engine
 
     /// - Parameter onAnswer: called for each answer with its duration (including the wait for a connection) and its error, if

@@ -41,6 +41,7 @@ final class WorkUnit: Sendable {
 
     let content: Content
     let context: Context
+    let client = PostgresPool.client
     /// The BEGIN to send together with the first statement. So no statement can run outside a transaction whose BEGIN failed.
     let begin: String?
     /// Called on the IO thread, so it must return quickly.

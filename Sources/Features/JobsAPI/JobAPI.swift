@@ -36,7 +36,7 @@ package final class JobAPI: WebPart {
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
         amqp.connectionName = "\(configuration.name) http waiting"
-        let waits = WaitRegistry(limit: configuration.waitsMax)
+        let waits = WaitRegistry()
         self.waits = waits
         replies = ReplyQueue(amqp, prefix: FleetBroker.waitPrefix, logger: logger, onEvent: { waits.noteLink($0) })
     }

@@ -43,24 +43,14 @@ package final class WaitRegistry: Sendable {
     }
 
     private let state = Mutex(State())
-    private let limit: Int
     private let linked = AsyncStream.makeStream(of: Never.self)
     /// The maximum number of signals to buffer while a request reads the ledger.
     private static let wakesKept = 8
-
-    init(limit: Int) { self.limit = limit }
 
     func begin(_ identity: JobIdentity) throws(Problem) -> Wait {
         let (wakes, continuation) = AsyncStream.makeStream(
             of: Wake.self, bufferingPolicy: .bufferingNewest(Self.wakesKept))
         let result = state.withLock { state -> Result<UInt64, Problem> in
-            guard state.waits.count < limit else {
-                return .failure(
-                    .unavailable(
-                        "\(limit) requests are already waiting; try again later, or without 'wait'. Nothing was changed"
-                    )
-                )
-            }
             guard state.isConnected else {
                 return .failure(
                     .unavailable("waiting needs a connection to the broker; try again later. Nothing was changed"))

@@ -9,9 +9,10 @@ import Synchronization
 /// An HTTP server on one address, with limits.
 package struct Listener: Sendable {
     let address: HTTPAddress
-    /// The maximum number of open connections. More clients have to wait.
+    /// The maximum number of open connections. For a further one, ``ConnectionTable`` closes another.
     let connectionsMax: Int
-    /// How long a connection can be idle between requests, and how long the head of a request can take to arrive.
+    /// How long a connection can be idle between requests, how long the head of a request can take to arrive, and a response
+    /// to be read.
     let idleTimeout: Duration
     /// The name of the service, for the log.
     let name: String
@@ -51,20 +52,24 @@ package struct Listener: Sendable {
         quiet.logLevel = max(logger.logLevel, .error)
         let isListening = Flag()
         let http = HTTP1Channel.Configuration(
-            additionalChannelHandlers: [IgnoredUpgrade()],
+            additionalChannelHandlers: [OneRequestAtATime()],
             idleTimeout: .seconds(idleTimeout.components.seconds),
             httpDecoderConfiguration: .init(
                 maxHeaderFieldSize: Self.headerBytesMax, maxHeaderListSize: Self.headerBytesMax,
                 maxHeaderFieldCount: Self.headersMax))
+        let table = ConnectionTable(connectionsMax: connectionsMax)
+        @Sendable func counted(_ base: some ServerChildChannel) -> any ServerChildChannel {
+            CountedChannel(base: base, table: table)
+        }
         let application = Application(
             responder: responder,
             server: HTTPServerBuilder { responder in
                 let channel = HTTP1Channel(responder: responder, configuration: http)
-                return upgrade?(channel) ?? channel
+                let base: any ServerChildChannel = upgrade?(channel) ?? channel
+                return counted(base)
             },
             configuration: ApplicationConfiguration(
-                address: .hostname(address.host, port: address.port), backlog: Self.backlog,
-                availableConnectionsDelegate: .maximum(connectionsMax, logger: quiet)),
+                address: .hostname(address.host, port: address.port), backlog: Self.backlog),
             onServerRunning: { channel in
                 // The configured port can be 0. The channel knows the real one.
                 let bound = HTTPAddress(host: address.host, port: channel.localAddress?.port ?? address.port)

@@ -97,6 +97,11 @@ package final class Site: Pages, Service {
 
     private func needsUser(_ path: String) -> Bool { path == "/" || routes.contains { $0.path == path } }
 
+    package func caller(of request: PageRequest) async throws(Problem) -> Caller? {
+        guard needsUser(request.path) else { return nil }
+        return try await request.cookie.caller(request.authenticator)
+    }
+
     package func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws
         -> PageResponse
     {
@@ -110,8 +115,7 @@ package final class Site: Pages, Service {
             return fields
         }
         do {
-            guard needsUser(request.path) else { return try await answerAnybody(request, form(Self.signInBytesMax)) }
-            let caller = try await request.cookie.caller(request.authenticator)
+            guard let caller = try request.caller.get() else { return try await answerAnybody(request, form(Self.signInBytesMax)) }
             user = caller
             return try await answer(
                 request, PageContext(site: self, user: caller, path: request.path, fields: form(Self.formBytesMax)))

@@ -42,10 +42,14 @@ package struct HTTPCall: Sendable {
         return knownCaller
     }
 
+    package func sleep(for time: Duration) async throws { try await channel.sleep(for: time) }
+}
+
+extension Channel {
     /// Like `Task.sleep`, for time limits that are usually cancelled. A cancelled `Task.sleep` keeps memory until its time is over.
-    package func sleep(for time: Duration) async throws {
+    func sleep(for time: Duration) async throws {
         let (over, continuation) = AsyncStream.makeStream(of: Never.self)
-        let timer = channel.eventLoop.scheduleTask(in: .milliseconds(time.milliseconds)) { continuation.finish() }
+        let timer = eventLoop.scheduleTask(in: .milliseconds(time.milliseconds)) { continuation.finish() }
         defer { timer.cancel() }
         for await _ in over {}
         try Task.checkCancellation()

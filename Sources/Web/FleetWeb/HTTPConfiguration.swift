@@ -40,11 +40,8 @@ package struct HTTPConfiguration: Sendable {
 
     /// The values of `wait` that a client can send, in seconds, as in `openapi.json`.
     package static let waitRange = 0...60
-    /// The memory for the bodies of all current requests, as a multiple of the largest body.
-    package static let bodyBudgetFactor = 16
-    /// If the response is sent before the whole body has arrived, the rest is read and discarded for this long. Otherwise the
-    /// client might not get the response.
-    static let lingeringTime: Duration = .seconds(5)
+    /// The memory for the bodies of all current requests. Forms of the pages do not depend on `http.body_bytes`.
+    package var bodyBudget: Int { 16 * max(settings.bodyBytesMax, 256 << 10) }
 
     package init(
         address: HTTPAddress, amqp: AMQPConfiguration, database: PostgresConfiguration, name: String
@@ -70,7 +67,7 @@ package struct HTTPConfiguration: Sendable {
 package struct HTTPSettings: SettingGroup {
     package var listen: String?
     package var connectionsMax = 4_000
-    package var waitsMax = 1_000
+    package var waitsMax = 2_000
     package var waitMax: Duration = .seconds(60)
     package var bodyBytesMax = 4 << 20
 
@@ -93,7 +90,7 @@ package struct HTTPSettings: SettingGroup {
             "The maximum number of open connections. WebSockets and event streams can use three quarters of them."),
         .number(
             "http.waits", \.waitsMax, 1...100_000,
-            "The maximum number of requests that wait for a result, and of claims that wait for a job."),
+            "The maximum number of requests that wait, such as for a result or a job. One token can have half of them."),
         .duration("http.wait_ms", \.waitMax, 1...60_000, "The longest time that a request can wait for a job."),
         .number(
             "http.body_bytes", \.bodyBytesMax, 1_024...268_435_456,

@@ -8,6 +8,7 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import Logging
+import NIOCore
 import PostgresClient
 import ServiceLifecycle
 
@@ -45,6 +46,8 @@ package final class HTTPService: Service {
         database.statementTimeout = configuration.backendTimeout
         // A request that waits for a locked row blocks a connection that others need.
         database.lockTimeout = min(database.lockTimeout, .seconds(1))
+        // One client cannot use the last connection.
+        database.poolSize += 1
         let took = Timer(
             label: "gaia_database_seconds", dimensions: [("part", "web")], factory: metrics)
         pool = PostgresPool(
@@ -86,7 +89,7 @@ package final class HTTPService: Service {
 
     /// The routes that exist without any part.
     private static func routes(describing parts: [any WebPart], _ kinds: GrantKinds) throws -> [RouteGroup] {
-        let description = Array(try OpenAPI.document(parts, kinds).text.utf8)
+        let description = ByteBuffer(string: try OpenAPI.document(parts, kinds).text)
         let health = Route(.get, needs: .anyone) { _ in .json(.ok, Array(#"{"status":"ok"}"#.utf8)) }
         return [
             RouteGroup("/healthz", [health]),

@@ -9,6 +9,9 @@ package protocol Pages: Sendable {
     /// - Parameter path: such as `/jobs`.
     func serves(_ path: String) -> Bool
 
+    /// Who is signed in; nil for a page that anybody can open. The server charges the request to them.
+    func caller(of request: PageRequest) async throws(Problem) -> Caller?
+
     /// - Parameter readForm: reads the fields of a POST request, if its body has at most this many bytes. Let its errors pass.
     func answer(_ request: PageRequest, readForm: (Int) async throws -> [String: String]) async throws -> PageResponse
 }
@@ -26,6 +29,8 @@ package struct PageRequest: Sendable {
     package let authenticator: Authenticator
     /// For a POST request: whether the browser uses HTTPS, to a proxy.
     package let isSecure: Bool
+    /// What ``Pages/caller(of:)`` has returned or thrown.
+    package fileprivate(set) var caller: Result<Caller?, Problem> = .success(nil)
 }
 
 package struct PageResponse: Sendable {
@@ -51,8 +56,8 @@ package struct PageResponse: Sendable {
 extension Pages {
     /// - Throws: ``Problem`` for requests that no page of ours would send.
     func respond(
-        to request: Request, _ target: RequestTarget, on channel: any Channel, bodyTimeout: Duration,
-        _ authenticator: Authenticator, _ isBodyRead: inout Bool
+        to request: Request, _ target: RequestTarget, on channel: any Channel, _ authenticator: Authenticator,
+        _ bounds: RequestBounds
     ) async throws -> Response {
         guard [.get, .head, .post].contains(request.method) else {
             var problem = Problem(.methodNotAllowed, "pages support only GET, HEAD and POST")
@@ -69,25 +74,29 @@ extension Pages {
         let client = forwarded.flatMap {
             try? SocketAddress(ipAddress: String($0.drop { $0 == " " }), port: 0).ipAddress
         }
-        let head = PageRequest(
+        var head = PageRequest(
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
             cookies: request.headers[values: .cookie], host: request.head.authority,
             address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
             authenticator: authenticator, isSecure: request.headers[.origin]?.hasPrefix("https://") == true)
-        let page = try await answer(head) { limit in
-            let timer = channel.eventLoop.scheduleTask(in: TimeAmount(bodyTimeout)) { channel.close(promise: nil) }
-            defer { timer.cancel() }
-            do {
-                let body = try await request.body.collect(upTo: limit)
-                guard request.headers[.contentLength].map({ Int($0) == body.readableBytes }) == true else {
-                    throw Problem.badRequest("the form did not arrive completely; send it again, with Content-Length")
-                }
-                isBodyRead = true
-                return try storable(RequestTarget.read(query: String(buffer: body)[...]))
-            } catch is NIOTooManyBytesError {
-                throw Problem.tooLarge("this form can have at most \(limit) bytes; use the command line for more")
-            }
+        do throws(Problem) { head.caller = .success(try await caller(of: head)) } catch {
+            head.caller = .failure(error)
         }
+        return try await bounds.serve(try? head.caller.get(), on: channel) { bytes in
+            let page = try await answer(head) { limit in
+                guard request.headers.contains(.contentLength) else {
+                    throw Problem.badRequest("send the form with Content-Length")
+                }
+                let body = try await bounds.read(
+                    request, on: channel, atMost: BodyLimit(limit, " in this form; use the command line for more"),
+                    charging: bytes)
+                return try storable(RequestTarget.read(query: String(decoding: body, as: UTF8.self)[...]))
+            }
+            return response(with: page)
+        }
+    }
+
+    private func response(with page: PageResponse) -> Response {
         var headers = securityHeaders
         headers[.contentType] = "\(page.type); charset=utf-8"
         headers[.cacheControl] = page.isImmutable ? "max-age=31536000, immutable" : "no-store"

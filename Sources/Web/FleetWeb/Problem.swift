@@ -73,11 +73,19 @@ extension Response {
     package static func json(
         _ status: HTTPResponse.Status, _ bytes: [UInt8], _ headers: HTTPFields = [:], type: String = "application/json"
     ) -> Response {
+        json(status, ByteBuffer(bytes: bytes), headers, type: type)
+    }
+
+    /// All responses with the same buffer share its memory.
+    package static func json(
+        _ status: HTTPResponse.Status, _ body: ByteBuffer, _ headers: HTTPFields = [:],
+        type: String = "application/json"
+    ) -> Response {
         var headers = headers
         headers[.contentType] = type
         // A cached response could show an old state of the job.
         headers[.cacheControl] = "no-store"
-        return Response(status: status, headers: headers, body: .init(byteBuffer: ByteBuffer(bytes: bytes)))
+        return Response(status: status, headers: headers, body: .init(byteBuffer: body))
     }
 }
 

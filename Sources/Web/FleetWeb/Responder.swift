@@ -25,14 +25,14 @@ final class Responder: HTTPResponder {
     private let pages: [any Pages]
     private let configuration: HTTPConfiguration
     private let authenticator: Authenticator
-    private let budget: BodyBudget
+    private let bounds: RequestBounds
     private let logger: Logger
     private let outageLines = OncePerSecond()
 
     init(_ groups: [RouteGroup], pages: [any Pages], _ context: WebContext) {
         (routes, self.pages) = (RouteTable(groups), pages)
         (configuration, authenticator, logger) = (context.configuration, context.authenticator, context.logger)
-        budget = BodyBudget(bytes: configuration.bodyBytesMax * HTTPConfiguration.bodyBudgetFactor)
+        bounds = RequestBounds(configuration)
     }
 
     func respond(to request: Request, context: ConnectionContext) async throws -> Response {
@@ -58,23 +58,18 @@ final class Responder: HTTPResponder {
     private func respond(
         to request: Request, _ context: ConnectionContext, _ span: any Span, _ traceparent: String?
     ) async throws -> Response {
-        var response: Response
-        var isBodyRead = !request.hasBody
-        var isLast = false
         let target = Result { () throws(Problem) in try RequestTarget(request.head.path) }
         // An invalid target is reported after the token was checked.
         let match = try await routes.match(request.method, try? target.get(), context.routing)
         let isCrossOrigin = match.group.isCrossOrigin
-        if isCrossOrigin, isBodyRead, request.method == .options, request.headers.contains(.accessControlRequestMethod)
+        if isCrossOrigin, !request.hasBody, request.method == .options,
+            request.headers.contains(.accessControlRequestMethod)
         {
             return Self.preflight
         }
         func finished(_ response: Response) -> Response {
             var response = response
             if isCrossOrigin { response.headers[.accessControlAllowOrigin] = "*" }
-            // Also in error responses. Otherwise the client could send its next request on a connection that is about to close.
-            if isLast { response.headers[.connection] = "close" }
-            if !isBodyRead { closeSoon(&response, context.channel) }
             if request.method == .head {
                 response = Response(status: response.status, headers: response.headers)
             }
@@ -84,9 +79,7 @@ final class Responder: HTTPResponder {
             if let target = try? target.get(), let pages = pages.first(where: { $0.serves(target.path) }) {
                 span.operationName = "\(request.method.rawValue) \(target.path)"
                 let page = try await explaining(request) {
-                    try await pages.respond(
-                        to: request, target, on: context.channel, bodyTimeout: configuration.bodyTimeout, authenticator,
-                        &isBodyRead)
+                    try await pages.respond(to: request, target, on: context.channel, authenticator, bounds)
                 }
                 return finished(page)
             }
@@ -95,21 +88,10 @@ final class Responder: HTTPResponder {
             let (route, call) = try open(request, target.get(), match, caller, traceparent, context)
             span.operationName = "\(request.method.rawValue) \(match.path)"
             span.set(["http.route": .string(match.path)])
-            if call.wait != nil, !match.group.keepsConnections {
-                isLast = true
-                // Keep reading after the body, to notice if the client disconnects. The connection cannot be reused then.
-                response = try await request.body.consumeWithInboundCloseHandler { body in
-                    try await answer(call, route, match.group, request, body, &isBodyRead)
-                } onInboundClosed: {
-                    call.disconnect.happened()
-                }
-            } else {
-                response = try await answer(call, route, match.group, request, request.body, &isBodyRead)
-            }
+            return finished(try await explaining(request) { try await answer(call, route, match.group, request) })
         } catch let problem as Problem {
-            response = problem.response
+            return finished(problem.response)
         }
-        return finished(response)
     }
 
     // MARK: The head
@@ -181,14 +163,18 @@ final class Responder: HTTPResponder {
 
     // MARK: The body
 
-    private func answer(
-        _ call: HTTPCall, _ route: Route, _ group: RouteGroup, _ request: Request, _ body: RequestBody,
-        _ isBodyRead: inout Bool
-    ) async throws -> Response {
-        var call = call
-        if request.hasBody { call.body = try await read(body, of: call, route, group) }
-        isBodyRead = true
-        return try await explaining(request) { try await run(route, call) }
+    private func answer(_ call: HTTPCall, _ route: Route, _ group: RouteGroup, _ request: Request) async throws
+        -> Response
+    {
+        try await bounds.serve(call.knownCaller, on: call.channel, disconnect: call.disconnect) { bytes in
+            var call = call
+            if request.hasBody {
+                let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send less at a time")
+                let limit = route.bodyLimit ?? group.bodyLimit ?? (call.method == .post ? usual : .small())
+                call.body = try await bounds.read(request, on: call.channel, atMost: limit, charging: bytes)
+            }
+            return try await bounds.admit(call) { try await run(route, call) }
+        }
     }
 
     /// Turns every error into a ``Problem``.
@@ -210,59 +196,6 @@ final class Responder: HTTPResponder {
             throw Problem(.internalServerError, "internal error; see the log of gaia web")
         }
     }
-
-    private func read(_ body: RequestBody, of call: HTTPCall, _ route: Route, _ group: RouteGroup) async throws
-        -> [UInt8]
-    {
-        let usual = BodyLimit(configuration.bodyBytesMax, " (http.body_bytes); send less at a time")
-        let rule = route.bodyLimit ?? group.bodyLimit ?? (call.method == .post ? usual : .small())
-        let limit = rule.bytes
-        let tooLarge = Problem.tooLarge("a request can have at most \(limit) bytes\(rule.advice)")
-        let declared = call.headers[.contentLength].flatMap { Int($0) }
-        guard declared ?? 0 <= limit else { throw tooLarge }
-        // Large requests that stall must not hold up heartbeats. `http.connections` bounds the small ones.
-        let isSmall =
-            (call.knownCaller != nil || group.alwaysReadsSmallBodies) && declared ?? limit <= BodyLimit.small().bytes
-        let share = isSmall ? 0 : declared ?? limit
-        try budget.take(share)
-        defer { budget.giveBack(share) }
-        let timeout = configuration.bodyTimeout
-        let bytes = try await withThrowingTaskGroup(of: [UInt8]?.self) { group in
-            group.addTask {
-                do {
-                    let buffer = try await body.collect(upTo: limit)
-                    return Array(buffer.readableBytesView)
-                } catch is NIOTooManyBytesError {
-                    throw tooLarge
-                }
-            }
-            group.addTask {
-                try await call.sleep(for: timeout)
-                return nil
-            }
-            defer { group.cancelAll() }
-            return try await group.next() ?? nil
-        }
-        guard let bytes else {
-            throw Problem(.requestTimeout, "the body did not arrive within \(timeout); send the request again")
-        }
-        guard bytes.count == declared ?? bytes.count else {
-            throw Problem.badRequest(
-                "only \(bytes.count) of \(declared ?? 0) bytes of the body arrived; send the request again")
-        }
-        return bytes
-    }
-
-    /// Closes the connection, because a part of the body was not read. First, the rest is read and discarded for a while. If the
-    /// connection were closed at once, the client might not get the response.
-    private func closeSoon(_ response: inout Response, _ channel: any Channel) {
-        response.headers[.connection] = "close"
-        let timer = channel.eventLoop.scheduleTask(in: .seconds(HTTPConfiguration.lingeringTime.components.seconds)) {
-            channel.close(promise: nil)
-        }
-        // The timer would keep the memory of a closed connection. In an outage there are hundreds of them each second.
-        channel.closeFuture.whenComplete { _ in timer.cancel() }
-    }
 }
 
 extension Request {
@@ -282,24 +215,4 @@ private final class OncePerSecond: Sendable {
             return true
         }
     }
-}
-
-/// Limits the memory for request bodies.
-final class BodyBudget: Sendable {
-    private let free: Mutex<Int>
-
-    init(bytes: Int) { free = Mutex(bytes) }
-
-    func take(_ bytes: Int) throws(Problem) {
-        let isTaken = free.withLock { free in
-            guard free >= bytes else { return false }
-            free -= bytes
-            return true
-        }
-        guard isTaken else {
-            throw .unavailable("there are too many large requests at the same time; send this one again later")
-        }
-    }
-
-    func giveBack(_ bytes: Int) { free.withLock { $0 += bytes } }
 }

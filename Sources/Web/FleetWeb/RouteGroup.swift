@@ -10,7 +10,7 @@ import Hummingbird
 /// ```
 package struct RouteGroup: Sendable {
     let prefix: String
-    let isCrossOrigin, acceptsTokenInQuery, keepsConnections, alwaysReadsSmallBodies: Bool
+    let isCrossOrigin, acceptsTokenInQuery: Bool
     let bodyLimit: BodyLimit?
     let notFound: @Sendable ([String]) -> String?
     let routes: [Route]
@@ -18,19 +18,14 @@ package struct RouteGroup: Sendable {
     /// - Parameters:
     ///   - isCrossOrigin: whether web pages of other origins can use it (CORS).
     ///   - acceptsTokenInQuery: whether a JWT can be in the parameter `access_token`, for browsers that cannot set headers.
-    ///   - keepsConnections: whether a connection stays open after a request with `wait`. Such a request then does not notice
-    ///     that its client disconnects.
-    ///   - alwaysReadsSmallBodies: whether small bodies are read even if large ones use all memory. That is always so with an access token.
     ///   - notFound: what to tell a client about a path that does not exist. It gets the segments after the prefix.
     package init(
         _ prefix: String, isCrossOrigin: Bool = false, acceptsTokenInQuery: Bool = false,
-        keepsConnections: Bool = false,
-        alwaysReadsSmallBodies: Bool = false, bodyLimit: BodyLimit? = nil,
+        bodyLimit: BodyLimit? = nil,
         notFound: @escaping @Sendable ([String]) -> String? = { _ in nil }, _ routes: [Route]
     ) {
         (self.prefix, self.acceptsTokenInQuery, self.routes) = (prefix, acceptsTokenInQuery, routes)
-        (self.isCrossOrigin, self.keepsConnections) = (isCrossOrigin, keepsConnections)
-        (self.alwaysReadsSmallBodies, self.bodyLimit, self.notFound) = (alwaysReadsSmallBodies, bodyLimit, notFound)
+        (self.isCrossOrigin, self.bodyLimit, self.notFound) = (isCrossOrigin, bodyLimit, notFound)
     }
 }
 

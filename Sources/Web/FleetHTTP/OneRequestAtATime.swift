@@ -1,0 +1,121 @@
+import HTTPTypes
+import NIOCore
+import NIOHTTPTypes
+
+/// Keeps a connection from holding more than one request and one response.
+///
+/// Back pressure does not do that. NIO decodes all that it has read, and it reads all that the kernel has when the client closes
+/// its side. So a response is the last of its connection, and further input is dropped, if:
+///
+/// - the next request arrives before the response has left (pipelining; RFC 9112 lets the client send it again),
+/// - the response begins before the whole body has arrived, or
+/// - the request asks for another protocol, such as `Upgrade: h2c`. NIO parses nothing after it, but keeps all further bytes.
+///
+/// Only the output is closed then, because a client that still sends would lose the response. The idle timeout closes the rest.
+final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
+    typealias InboundIn = HTTPRequestPart
+    typealias InboundOut = HTTPRequestPart
+    typealias OutboundIn = HTTPResponsePart
+    typealias OutboundOut = HTTPResponsePart
+
+    private enum Phase {
+        case idle, reading
+        /// Until the kernel has the whole response.
+        case answering
+    }
+
+    private var connection: Connection?
+    private var phase = Phase.idle
+    private var isLast = false
+    private var isDiscarding = false
+    /// How many more pieces the body can have. Tiny chunks need much more memory than their bytes.
+    private var piecesLeft = 0
+    /// The bytes of the response that are still in this process. Nil for a stream, which must bound itself.
+    private var unsent: Int?
+
+    private static let piecesMin = 4_096
+    private static let bytesPerPiece = 64
+    /// The kernel would take megabytes for a client that does not read.
+    private static let kernelBytesMax: SocketOptionValue = 128 << 10
+    private static let notSentLowWater = NIOBSDSocket.Option(rawValue: 25)
+
+    func handlerAdded(context: ChannelHandlerContext) {
+        connection = Connection.of(context.channel)
+        // A kernel without TCP_NOTSENT_LOWAT only buffers more.
+        _ = context.channel.setOption(.tcpOption(Self.notSentLowWater), value: Self.kernelBytesMax)
+    }
+
+    func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        guard !isDiscarding else { return }
+        switch unwrapInboundIn(data) {
+        case .head(let head):
+            guard phase == .idle else { return endInput(context) }
+            (phase, piecesLeft) = (.reading, Self.piecesMin)
+            isLast =
+                head.headerFields.contains(.upgrade) || head.method == .connect
+                || head.headerFields[.connection] == "close"
+        case .body(let piece):
+            piecesLeft = min(piecesLeft - 1 + piece.readableBytes / Self.bytesPerPiece, Self.piecesMin)
+            guard piecesLeft > 0 else {
+                endInput(context)
+                return context.close(promise: nil)
+            }
+        case .end:
+            phase = .answering
+            connection?.note(isBusy: true)
+            if isLast { endInput(context) }
+        }
+        context.fireChannelRead(data)
+    }
+
+    func errorCaught(context: ChannelHandlerContext, error: any Error) {
+        // Nonsense after a complete request must not take its response away. NIO closes a broken socket by itself.
+        if !isDiscarding, phase != .answering { context.fireErrorCaught(error) }
+        endInput(context)
+    }
+
+    func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
+        switch unwrapOutboundIn(data) {
+        case .head(var head):
+            if phase == .reading { endInput(context) }
+            if isLast { head.headerFields[.connection] = "close" }
+            unsent = head.headerFields.contains(.contentLength) ? 0 : nil
+            context.write(wrapOutboundOut(.head(head)), promise: promise)
+        case .body(let piece):
+            unsent? += piece.readableBytes
+            context.write(data, promise: promise)
+        case .end:
+            let promise = promise ?? context.eventLoop.makePromise()
+            promise.futureResult.assumeIsolated().whenSuccess {
+                (self.phase, self.unsent) = (.idle, nil)
+                self.connection?.note(isBusy: false)
+                if self.isLast { context.close(mode: .output, promise: nil) }
+            }
+            context.write(data, promise: promise)
+        }
+    }
+
+    func flush(context: ChannelHandlerContext) {
+        context.flush()
+        if let unsent, unsent > 0 { connection?.note(isBusy: false, unsent: unsent) }
+    }
+
+    private func endInput(_ context: ChannelHandlerContext) {
+        if !isDiscarding { context.channel.discardInput() }
+        (isLast, isDiscarding) = (true, true)
+    }
+}
+
+extension Channel {
+    /// Drops all bytes that arrive from now on. The end of the input is still noticed.
+    package func discardInput() {
+        // It fails only if the channel is closed.
+        _ = pipeline.addHandler(DiscardedInput(), position: .first)
+    }
+}
+
+private final class DiscardedInput: ChannelInboundHandler, Sendable {
+    typealias InboundIn = ByteBuffer
+
+    func channelRead(context: ChannelHandlerContext, data: NIOAny) {}
+}
