@@ -55,7 +55,7 @@ final class LiveConnection: ChannelInboundHandler {
         shard.connections[id] = self
         set(.socketOption(.so_sndbuf), to: Self.sendBufferBytes)
         reply("hello") { json in
-            json.member("user", grant.user)
+            json.member("user", grant.caller.name)
             json.member("heartbeat_ms", hub.settings.heartbeat.milliseconds)
         }
     }
@@ -112,8 +112,7 @@ final class LiveConnection: ChannelInboundHandler {
         transport.channel.flush()
     }
 
-    func tick(_ now: NIODeadline, secondsSince1970 date: Double) {
-        if date >= grant.expiresAt { return close(LiveClose(.unauthorized, "the token has expired; get a new one")) }
+    func tick(_ now: NIODeadline) {
         if let since = blockedSince ?? pingedAt, now - since > TimeAmount(hub.settings.timeout) {
             let fault = blockedSince == nil ? "did not answer a ping" : "did not read its events"
             return close(LiveClose(.timeout, "the client \(fault); connect again and resume", retry: 1_000))
@@ -216,7 +215,7 @@ final class LiveConnection: ChannelInboundHandler {
 
     @discardableResult
     private func write(_ event: LiveEvent) -> Bool {
-        guard let topic = event.topic else { return false }
+        guard let topic = event.topic, !grant.hides(event) else { return false }
         var isWanted = false
         for index in subscriptions.indices
         where subscriptions[index].last < event.offset && subscriptions[index].pattern.matches(topic) {
@@ -286,7 +285,7 @@ final class LiveConnection: ChannelInboundHandler {
         var json = JSONWriter()
         json.beginObject()
         json.member("id", id)
-        json.member("user", grant.user)
+        json.member("user", grant.caller.name)
         json.member("transport", transport.kind.rawValue)
         json.member("address", transport.channel.remoteAddress?.ipAddress ?? "")
         json.member("age_ms", (NIODeadline.now() - since).nanoseconds / 1_000_000)

@@ -4,14 +4,22 @@ import NIOCore
 
 /// A message of the stream `gaia.live`, encoded once for all clients.
 struct LiveEvent: Sendable {
+    enum About {
+        case noJob
+        case job(type: String)
+        /// A rejected message can contain jobs of any type.
+        case anyJob
+    }
+
     let offset: Int64
+    let about: About
     /// Nil for a marker, which no client gets (see ``LiveStream``).
     let topic: TopicPattern.Words?
     let json: ByteBuffer
 
     /// Markers go directly to the stream, so its name is their routing key.
     static let markerTopic = LiveStream.name
-    /// The header with the user who published an event over a WebSocket.
+    /// The header with the caller who has published an event.
     static let userHeader = "gaia-user"
 
     /// Nil if the delivery is not from a stream.
@@ -19,6 +27,12 @@ struct LiveEvent: Sendable {
         guard case .int(let offset)? = delivery.properties.headers["x-stream-offset"] else { return nil }
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
+        if topic.map(Self.isAboutJobs) == true {
+            let type = (try? RawJSON(delivery.body))?["data"]?["job"]?.string
+            about = delivery.routingKey == "job.rejected" ? .anyJob : type.map { .job(type: $0) } ?? .anyJob
+        } else {
+            about = .noJob
+        }
         json = .message("event") { json in
             json.member("offset", offset)
             json.member("topic", delivery.routingKey)
@@ -32,6 +46,11 @@ struct LiveEvent: Sendable {
                 json.member("data", String(decoding: delivery.body, as: UTF8.self))
             }
         }
+    }
+
+    /// Whether a topic is one of the engine's.
+    static func isAboutJobs(_ topic: TopicPattern.Words) -> Bool {
+        ["job", "subject"].contains { topic.first?.elementsEqual($0.utf8) == true }
     }
 
     /// About how much memory it needs.

@@ -1,5 +1,4 @@
 import AMQPClient
-import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
@@ -11,7 +10,7 @@ import FleetWeb
 package struct LiveFeature: Feature {
     package let name = "live"
     package let settings: [any SettingGroup.Type] = [LiveSettings.self]
-    package let tokenCommands: [any ParsableCommand.Type] = [LiveTokenCommand.self]
+    package let grants = LiveGrant.kinds
 
     package init() {}
 
@@ -19,7 +18,7 @@ package struct LiveFeature: Feature {
 
     package func forget(_: String, in _: FleetStore) -> [Erasure] {
         let detail = """
-            events that your applications and clients have published, with their topics and senders, and the keys of jobs. The \
+            events that your applications and clients have published, with their topics, and the keys of jobs. The \
             broker deletes each file of 8 MB when it is full and 24 hours old. To remove all events now, delete the stream
             """
         return [Erasure(LiveStream.name, .expires, detail)]
@@ -27,12 +26,9 @@ package struct LiveFeature: Feature {
 
     package func web(_ context: WebContext) throws -> (any WebPart)? { try LiveHub(context) }
 
-    package func pages(_ setup: PageSetup, settings: FleetConfiguration) throws -> PagePart? {
-        let signer = try settings.liveSigner() ?? setup.http.token.signer
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         var part = PagePart()
-        part.events = PageEvents(module: "/gaia-live.js") {
-            signer.token(for: LiveGrant(user: $0, topics: [$1], publish: [], expiresAt: $2))
-        }
+        part.eventModule = "/gaia-live.js"
         return part
     }
 }

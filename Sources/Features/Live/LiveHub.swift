@@ -1,6 +1,9 @@
 import AMQPClient
+import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetObservability
+import FleetPages
 import FleetWeb
 import HTTPTypes
 import Hummingbird
@@ -22,13 +25,15 @@ package final class LiveHub: WebPart {
     /// An event from a WebSocket client.
     struct Publish: Sendable {
         let data: RawJSON
-        let topic, user: String
+        let topic, sender: String
         let answer: @Sendable (Problem?) -> Void
     }
 
     private struct Admission {
         var clients = 0, lastID = 0
         var second = ContinuousClock.now, accepted = 0, refused = 0
+        /// Those accepted in this second.
+        var byPrincipal: [String: Int] = [:]
         var isClosed = false
     }
 
@@ -36,8 +41,12 @@ package final class LiveHub: WebPart {
     let settings: LiveSettings
     let sentOverWebSocket = Atomic(0), sentAsEventStream = Atomic(0), acknowledged = Atomic(0), gaps = Atomic(0)
     let closes = Mutex<[LiveClose.Code: Int]>([:])
+    let authenticator: Authenticator
+    let publishBytes: Share
     private let configuration: HTTPConfiguration
-    private let signer: TokenSigner
+    private let features: Features
+    private let pageSettings: PageSettings
+    private let clients: Share
     private let shards = EventLoopGroupProvider.singleton.eventLoopGroup.makeIterator().map(LiveShard.init)
     private let admission = Mutex(Admission())
     private let firstClient = AsyncSignal()
@@ -46,7 +55,16 @@ package final class LiveHub: WebPart {
 
     init(_ context: WebContext) throws {
         (configuration, settings) = (context.configuration, try context.settings.settings(LiveSettings.self))
-        signer = try context.settings.liveSigner() ?? configuration.token.signer
+        (authenticator, features) = (context.authenticator, context.settings.features)
+        pageSettings = try context.settings.settings(PageSettings.self)
+        // The other connections are kept for other requests.
+        let total = max(1, configuration.connectionsMax * 3 / 4)
+        clients = Share(
+            "clients of live events", total: total, perPrincipal: min(settings.principalClients, max(1, total / 2)),
+            perStranger: min(LiveSettings.refusedMax, total / 8), setting: "live.principal_clients and http.connections")
+        publishBytes = Share(
+            "bytes of unconfirmed events", total: LiveSettings.publishBytesMax,
+            perPrincipal: LiveSettings.principalPublishBytesMax, setting: "docs/live.md")
         stream = LiveStream(configuration, settings, publisher: context.publisher, logger: context.logger)
     }
 
@@ -62,7 +80,7 @@ package final class LiveHub: WebPart {
             for await publish in publishes.stream {
                 group.addTask {
                     do throws(Problem) {
-                        try await self.stream.publish(publish.data, to: publish.topic, from: publish.user)
+                        try await self.stream.publish(publish.data, to: publish.topic, from: publish.sender)
                         publish.answer(nil)
                     } catch {
                         publish.answer(error)
@@ -102,14 +120,12 @@ package final class LiveHub: WebPart {
 
     // MARK: Accepting clients
 
-    /// The grant of a request. Browsers cannot set headers here, so a JWT can also be in the query. `http.token` cannot, because
-    /// proxies log queries and it never expires.
-    func grant(_ headers: HTTPFields, _ target: RequestTarget) throws(Problem) -> LiveGrant {
-        if configuration.token.verdict(on: headers) == .valid { return .all }
-        guard let token = BearerToken.presented(in: headers) ?? target.text("access_token") else {
-            throw .unauthorized("the token is missing; send 'Authorization: Bearer TOKEN', or add ?access_token=TOKEN")
-        }
-        return try signer.grant(of: token)
+    /// - Parameter isPage: whether it is the script of one of our pages. These show hidden types to nobody.
+    func grant(of caller: Caller, isPage: Bool = false) -> LiveGrant {
+        let base = isPage ? pageSettings : PageSettings()
+        return LiveGrant(
+            caller: caller, topics: features.on.flatMap { $0.topics(of: caller) }.compactMap { try? TopicPattern($0) },
+            pages: base.hiding(pageSettings.hiddenTypes + features.all.flatMap(\.privateTypes), from: caller))
     }
 
     /// Adds a client. Call it on the channel's event loop.
@@ -119,12 +135,20 @@ package final class LiveHub: WebPart {
         guard let shard = shards.first(where: { $0.loop === transport.channel.eventLoop }) else {
             preconditionFailure("the server runs on the shared event loops")
         }
-        let id: Int
-        do { id = try admit() } catch {
-            close(transport, error)
+        let id: Int, portion: Portion
+        do { (id, portion) = try admit(grant.caller) } catch {
+            refuse(transport, error)
             return nil
         }
-        transport.channel.closeFuture.whenComplete { _ in self.admission.withLock { $0.clients -= 1 } }
+        // If the token has ended already, this runs right after the handler was added.
+        let stopWatching = authenticator.watch(grant.caller) { problem in
+            shard.loop.execute { shard.connections[id]?.close(LiveClose(problem)) }
+        }
+        transport.channel.closeFuture.whenComplete { _ in
+            stopWatching()
+            portion.giveBack()
+            self.admission.withLock { $0.clients -= 1 }
+        }
         if id == 1 { firstClient.notify() }
         let connection = LiveConnection(id: id, transport, grant, hub: self, shard: shard)
         try transport.channel.pipeline.syncOperations.addHandler(connection, position: .first)
@@ -136,13 +160,27 @@ package final class LiveHub: WebPart {
         transport.close(close)
     }
 
-    private func admit() throws(LiveClose) -> Int {
+    /// A refused client counts as a stranger while it reads why. If there are too many, it gets no time for that.
+    func refuse(_ transport: LiveTransport, _ reason: LiveClose) {
+        close(transport, reason)
+        guard let portion = try? clients.take(for: nil) else { return transport.channel.close(promise: nil) }
+        transport.channel.closeFuture.whenComplete { _ in portion.giveBack() }
+    }
+
+    private func admit(_ caller: Caller) throws(LiveClose) -> (id: Int, Portion) {
+        let portion: Portion
+        do { portion = try clients.take(for: caller) } catch { throw LiveClose(error) }
+        return (try pace(caller.principal), portion)
+    }
+
+    private func pace(_ principal: String) throws(LiveClose) -> Int {
         try admission.withLock { state throws(LiveClose) in
             if state.isClosed { throw restart(among: state.clients) }
-            if .now - state.second >= .seconds(1) { (state.second, state.accepted, state.refused) = (.now, 0, 0) }
-            // The other connections are kept for other requests.
-            guard state.clients < max(1, configuration.connectionsMax * 3 / 4) else {
-                throw LiveClose(.busy, "too many clients; raise http.connections", retry: .random(in: 5_000...15_000))
+            if .now - state.second >= .seconds(1) {
+                (state.second, state.accepted, state.refused, state.byPrincipal) = (.now, 0, 0, [:])
+            }
+            guard state.byPrincipal[principal, default: 0] < settings.principalClients else {
+                throw LiveClose(.busy, "this token connects too often (live.principal_clients)", retry: 2_000)
             }
             guard state.accepted < settings.connectsPerSecond else {
                 state.refused += 1
@@ -151,6 +189,7 @@ package final class LiveHub: WebPart {
                     retry: 1_000 + pause(among: 2 * state.refused))
             }
             state.accepted += 1
+            state.byPrincipal[principal, default: 0] += 1
             state.clients += 1
             state.lastID += 1
             return state.lastID
@@ -173,33 +212,34 @@ package final class LiveHub: WebPart {
     package var upgrade: Listener.Upgrade? { { WebSocketChannel(http: $0, hub: self) } }
 
     package var routes: [RouteGroup] {
-        let client = Credential.custom { request, target in
-            guard !request.hasBody else { throw Problem.badRequest("send this request without a body") }
-            _ = try self.grant(request.headers, target)
-        }
-        let publish = Route(.post, query: ["topic"]) { try await self.publish($0.body, $0.target) }
-        let follow = Route(.get, query: ["topic", "after", "access_token"], answersHead: false) {
+        let publish = Route(.post, needs: .scoped("publish"), query: ["topic"]) { try await self.publish($0) }
+        let follow = Route(.get, needs: .scoped("topic"), query: ["topic", "after", "access_token"], answersHead: false) {
             try self.eventStream($0)
         }
-        let list = Route(.get, query: ["after", "limit", "user"]) { try await self.connections($0.target) }
-        let module = Route(.get) { _ in .json(.ok, Array(EmbeddedText.gaia_live_js.utf8), type: "text/javascript") }
+        let list = Route(.get, needs: .grant(.operate), query: ["after", "limit", "user"]) {
+            try await self.connections($0.target)
+        }
+        let module = Route(.get, needs: .anyone) { _ in
+            .json(.ok, Array(EmbeddedText.gaia_live_js.utf8), type: "text/javascript")
+        }
         // ``WebSocketChannel`` takes the handshakes, and checks their tokens.
-        let noHandshake = Route(.get, query: ["access_token"]) { _ in
+        let noHandshake = Route(.get, needs: .anyone, query: ["access_token"]) { _ in
             throw Problem(.upgradeRequired, WebSocketChannel.advice)
         }
         return [
-            RouteGroup("/v1/events", credential: .httpToken, isCrossOrigin: true, [publish]),
-            RouteGroup("/v1/events", credential: client, isCrossOrigin: true, [follow]),
-            RouteGroup("/connections", credential: .httpToken, [list]),
-            RouteGroup("/gaia-live.js", credential: .anyone, isCrossOrigin: true, [module]),
-            RouteGroup("/ws", credential: .anyone, [noHandshake]),
+            RouteGroup("/v1/events", isCrossOrigin: true, [publish]),
+            RouteGroup("/v1/events", isCrossOrigin: true, acceptsTokenInQuery: true, [follow]),
+            RouteGroup("/connections", [list]),
+            RouteGroup("/gaia-live.js", isCrossOrigin: true, [module]),
+            RouteGroup("/ws", [noHandshake]),
         ]
     }
 
     /// `GET /v1/events`
     private func eventStream(_ call: HTTPCall) throws(Problem) -> Response {
         let (target, channel) = (call.target, call.channel)
-        let grant = try grant(call.headers, target)
+        guard call.body.isEmpty else { throw .badRequest("send this request without a body") }
+        let grant = grant(of: call.caller)
         let names = target.text("topic")?.split(separator: ",") ?? []
         guard (1...LiveSettings.subscriptionsMax).contains(names.count) else {
             throw .badRequest(
@@ -225,12 +265,12 @@ package final class LiveHub: WebPart {
     }
 
     /// `POST /v1/events`
-    private func publish(_ body: [UInt8], _ target: RequestTarget) async throws(Problem) -> Response {
-        guard let topic = target.text("topic") else { throw .badRequest("name a topic, such as ?topic=broadcast") }
-        try LiveGrant.all.checkWritable(topic)
+    private func publish(_ call: HTTPCall) async throws(Problem) -> Response {
+        guard let topic = call.target.text("topic") else { throw .badRequest("name a topic, such as ?topic=broadcast") }
+        try call.caller.checkPublishing(to: topic)
         let data: RawJSON
-        do { data = try RawJSON(body) } catch { throw .badRequest(error.description) }
-        try await stream.publish(data, to: topic, from: nil)
+        do { data = try RawJSON(call.body) } catch { throw .badRequest(error.description) }
+        try await stream.publish(data, to: topic, from: call.caller.sender)
         return Response(status: .noContent)
     }
 
@@ -239,7 +279,7 @@ package final class LiveHub: WebPart {
         let (limit, after) = try (target.number("limit", 1...1_000) ?? 100, target.number("after", 0...Int.max) ?? 0)
         let user = target.text("user")
         let listed = await onShards { shard in
-            shard.connections.values.filter { $0.id > after && (user == nil || $0.grant.user == user) }
+            shard.connections.values.filter { $0.id > after && (user == nil || $0.grant.caller.name == user) }
                 .sorted { $0.id < $1.id }.prefix(limit).map { (id: $0.id, json: $0.json) }
         }
         var json = JSONWriter()

@@ -1,4 +1,3 @@
-import FoundationEssentials
 import NIOCore
 
 /// The clients of one event loop. It needs no lock, and is `Sendable`, because only that loop uses its state.
@@ -52,7 +51,7 @@ final class LiveShard: @unchecked Sendable {
     }
 
     func tick() {
-        let (now, date) = (NIODeadline.now(), Date().timeIntervalSince1970)
-        for connection in connections.values { connection.tick(now, secondsSince1970: date) }
+        let now = NIODeadline.now()
+        for connection in connections.values { connection.tick(now) }
     }
 }

@@ -162,13 +162,13 @@ final class LiveStream: Sendable {
     // MARK: Publishing
 
     /// Publishes an event to `gaia.events`, and returns when the broker has stored it.
-    func publish(_ data: RawJSON, to topic: String, from user: String?) async throws(Problem) {
+    func publish(_ data: RawJSON, to topic: String, from sender: String) async throws(Problem) {
         guard data.text.utf8.count <= LiveSettings.eventBytesMax else {
             throw .tooLarge("the data of an event can have at most \(LiveSettings.eventBytesMax) bytes; send a link")
         }
         var properties = AMQPProperties()
         properties.contentType = "application/json"
-        properties.headers[LiveEvent.userHeader] = user.map { .string($0) }
+        properties.headers[LiveEvent.userHeader] = .string(sender)
         let outcomes = await publisher.publish([
             AMQPMessage(
                 exchange: FleetBroker.eventsExchange, routingKey: topic, mandatory: true, properties: properties,

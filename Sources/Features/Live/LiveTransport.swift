@@ -1,4 +1,5 @@
 import FleetWeb
+import HTTPTypes
 import NIOCore
 import NIOHTTPTypes
 import NIOWebSocket
@@ -11,6 +12,7 @@ struct LiveClose: Error {
         case busy = 1013
         case invalid = 4400
         case unauthorized = 4401
+        case forbidden = 4403
         case timeout = 4408
     }
 
@@ -21,6 +23,15 @@ struct LiveClose: Error {
 
     init(_ code: Code, _ reason: String, retry: Int? = nil) {
         (self.code, self.reason, self.retry) = (code, reason, retry)
+    }
+
+    init(_ problem: Problem) {
+        switch problem.status {
+        case .unauthorized: self.init(.unauthorized, problem.detail, retry: problem.code == "grants_changed" ? 1_000 : nil)
+        case .forbidden: self.init(.forbidden, problem.detail)
+        case .tooManyRequests, .serviceUnavailable: self.init(.busy, problem.detail, retry: .random(in: 5_000...15_000))
+        default: self.init(.invalid, problem.detail)
+        }
     }
 }
 

@@ -1,3 +1,4 @@
+import FleetPages
 import FleetWeb
 import HTTPTypes
 import HummingbirdCore
@@ -55,7 +56,14 @@ struct WebSocketChannel: ServerChildChannel {
             maxFrameSize: WebSocketCommands.messageBytesMax, enableAutomaticErrorHandling: false,
             shouldUpgrade: { channel, _ in channel.eventLoop.makeSucceededFuture([:]) },
             upgradePipelineHandler: { channel, head in
-                channel.eventLoop.makeCompletedFuture { try accept(channel, head) }.map { true }
+                // NIO would keep all that arrives while the token is looked up.
+                channel.setOption(.autoRead, value: false)
+                    .flatMap { channel.eventLoop.makeFutureWithTask { await grant(head, channel) } }
+                    .flatMapThrowing { grant in
+                        try channel.syncOptions?.setOption(.autoRead, value: true)
+                        try accept(channel, grant)
+                        return true
+                    }
             })
         var configuration = NIOUpgradableHTTPServerPipelineConfiguration<Bool>(
             upgradeConfiguration: .init(upgraders: [upgrader]) { channel in Self.refuse(channel).map { false } })
@@ -81,14 +89,31 @@ struct WebSocketChannel: ServerChildChannel {
         return channel.writeAndFlush(HTTPServerResponsePart.end(nil))
     }
 
-    private func accept(_ channel: any Channel, _ head: HTTPRequestHead) throws {
-        let transport = LiveTransport(kind: .webSocket, channel: channel)
+    private func grant(_ head: HTTPRequestHead, _ channel: any Channel) async -> Result<LiveGrant, Problem> {
         let headers = HTTPFields(head.headers["authorization"].map { HTTPField(name: .authorization, value: $0) })
+        do throws(Problem) {
+            let token = try RequestTarget(head.uri).text("access_token")
+            // A browser sends its cookies also when the script of another site connects.
+            let (host, origin) = (head.headers.first(name: "host") ?? "", head.headers["origin"])
+            let isPage = token == nil && headers.isEmpty && [["http://\(host)"], ["https://\(host)"]].contains(origin)
+            let caller =
+                isPage
+                ? try await SessionCookie(head.headers["cookie"], host: host).caller(hub.authenticator)
+                : try await hub.authenticator.caller(headers, queryToken: token, from: channel.remoteAddress?.ipAddress)
+            let grant = hub.grant(of: caller, isPage: isPage)
+            if grant.topics.isEmpty { try caller.require(.scoped("topic", "publish")) }
+            return .success(grant)
+        } catch {
+            return .failure(error)
+        }
+    }
+
+    private func accept(_ channel: any Channel, _ grant: Result<LiveGrant, Problem>) throws {
+        let transport = LiveTransport(kind: .webSocket, channel: channel)
         var connection: LiveConnection?
-        do {
-            connection = try hub.connect(transport, hub.grant(headers, RequestTarget(head.uri)))
-        } catch let problem as Problem {
-            hub.close(transport, LiveClose(problem.status == .unauthorized ? .unauthorized : .invalid, problem.detail))
+        switch grant {
+        case .success(let grant): connection = try hub.connect(transport, grant)
+        case .failure(let problem): hub.refuse(transport, LiveClose(problem))
         }
         try channel.pipeline.syncOperations.addHandlers(
             FrameCheck(),

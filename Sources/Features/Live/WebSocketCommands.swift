@@ -10,7 +10,7 @@ final class WebSocketCommands: ChannelInboundHandler {
     /// Room for the largest event, with its topic and its id.
     static let messageBytesMax = LiveSettings.eventBytesMax + 4_096
     /// Most frames get an answer. A client that does not read can send only this many, or the answers would fill the memory.
-    private static let unreadMax = 500
+    private static let unreadMax = 200
 
     private let hub: LiveHub
     /// Nil if the client was refused.
@@ -82,15 +82,19 @@ final class WebSocketCommands: ChannelInboundHandler {
 
     private func publish(_ data: RawJSON?, to topic: String, id: RawJSON?, _ connection: LiveConnection) throws(Problem)
     {
-        try connection.grant.checkWritable(topic)
+        let caller = connection.grant.caller
+        try caller.checkPublishing(to: topic)
         guard let data else { throw .badRequest("'data' is missing; it can be any JSON value") }
         guard publishes.count < LiveSettings.publishesMax else {
             throw Problem(.tooManyRequests, "\(publishes.count) publishes are not confirmed yet; wait for them")
         }
+        let memory = try hub.publishBytes.take(data.text.utf8.count + (id?.text.utf8.count ?? 0) + 1_024, for: caller)
+        try hub.authenticator.charge(caller)
         let loop = connection.transport.channel.eventLoop
         let commands = NIOLoopBound(self, eventLoop: loop)
         publishes.append(
-            LiveHub.Publish(data: data, topic: topic, user: connection.grant.user) { problem in
+            LiveHub.Publish(data: data, topic: topic, sender: caller.sender) { problem in
+                memory.giveBack()
                 loop.execute { commands.value.published(problem, id: id) }
             })
         if publishes.count == 1 { hub.publish(publishes[0]) }
@@ -109,6 +113,7 @@ final class WebSocketCommands: ChannelInboundHandler {
             if (1...1_000).contains(topic.utf8.count) { json.member("topic", topic) }
             guard let problem else { return }
             json.member("status", problem.status.code)
+            json.member("code", problem.code)
             json.member("message", problem.detail)
         }
     }

@@ -32,8 +32,7 @@ struct ClassroomDemo: Demo {
 
     func run(in fleet: DemoFleet) async throws {
         let (teacher, token) = ("teacher", AccessSecret.random())
-        _ = try await fleet.store.addAccessToken(
-            teacher, hash: AccessSecret.hash(token), subsystems: [], role: .teacher)
+        try await fleet.store.addToken(teacher, secret: token, grants: [Grant("class", Self.classID)])
         try await UsabilityStore(pool: fleet.store.pool).setClass(Self.classID, title: "Maths 7b", teacher: teacher)
         let begin = Date()
         var due = Self.firstLesson(at: begin)[...]

@@ -5,6 +5,7 @@ import FleetHost
 import FleetModel
 import FleetPages
 import FleetStore
+import FleetWeb
 
 /// Finds learners who struggle, and shows them to their teacher.
 package struct UsabilityFeature: Feature {
@@ -20,6 +21,15 @@ package struct UsabilityFeature: Feature {
     package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]
     /// The payloads of these jobs are data about learners.
     package let privateTypes = ["usability"]
+    package let internalTypes = [ReviewParameters.type.name]
+    package let grants = [
+        GrantKind(
+            "class", scope: "CLASS", help: "See a class as its teacher, and answer its alerts.", roles: [.operator],
+            flaw: Self.flaw),
+        GrantKind(
+            "learner", scope: "CLASS", help: "For a JWT: send the user's own events and ratings in a class.",
+            flaw: Self.flaw),
+    ]
     package let demos: [any Demo.Type] = [ClassroomDemo.self]
     package let metrics = [
         "gaia_usability_events_total": "Events of learners, by outcome: stored, repeated, withheld or rejected."
@@ -27,7 +37,39 @@ package struct UsabilityFeature: Feature {
 
     package init() {}
 
-    package var roles: [PageRole] { [ClassPages.role] }
+    @Sendable private static func flaw(inClass id: String) -> String? {
+        do { try Field.check(classID: id) } catch { return error.description }
+        return nil
+    }
+
+    package func topics(of caller: Caller) -> [String] { caller.scopes(of: "class").map { "class.\($0).#" } }
+
+    /// A user speaks only for herself, and only in her classes. This reads the payload as the worker does, so both see the same events.
+    package func admit(_ job: Job, from caller: Caller) throws {
+        guard let user = caller.user else { return }
+        for (classID, learner) in try Self.members(in: job) {
+            guard learner.utf8.elementsEqual(user.utf8) else {
+                throw Problem(
+                    .forbidden, code: "other_user", "a user can send only her own data; set 'learner' to the claim 'sub'")
+            }
+            try caller.require(Grant("learner", classID))
+        }
+    }
+
+    private static func members(in job: Job) throws(Problem) -> [(classID: String, learner: String)] {
+        do throws(InvalidParameters) {
+            if job.type == RateParameters.type {
+                let rating = try PayloadCoding.decode(RateParameters.self, from: job.payload)
+                return [(rating.classID, rating.learner)]
+            }
+            guard job.type == RecordParameters.type else { return [] }
+            return try PayloadCoding.decode(RecordParameters.self, from: job.payload).events.compactMap {
+                if case .event(let event) = $0 { (event.classID, event.learner) } else { nil }
+            }
+        } catch {
+            throw Problem(.unprocessableContent, code: "invalid_job", error.description)
+        }
+    }
 
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
         ClassPages.part

@@ -9,7 +9,6 @@ import FleetLab
 import FleetModel
 import FleetWeb
 import Foundation
-import LiveFeature
 import Synchronization
 
 struct LiveBench: Benchmark {
@@ -124,8 +123,9 @@ private final class LiveRun: Sendable {
 
     private func connect(_ number: Int) -> LiveClient {
         let room = "room.\(number / Self.roomSize)"
-        let grant = LiveGrant(user: "\(number)", topics: [room], expiresAt: Date().timeIntervalSince1970 + 86_400)
-        let token = TokenSigner(key: Array(Lab.httpToken.utf8)).token(for: grant)
+        let token = JWT.signed(
+            user: "\(number)", grants: [Grant("topic", "broadcast"), Grant("topic", room)], lifetime: .seconds(86_400),
+            secret: Lab.jwtSecret)
         return LiveClient(port: { [web] in web.port }, token: token, topics: ["broadcast", room]) { [self] data in
             let took = .now - start - .microseconds(data["at"].flatMap { Int($0.text) } ?? 0)
             let position = data["n"].flatMap { Int($0.text) }
