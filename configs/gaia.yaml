@@ -305,16 +305,14 @@ process:
 
 # Events for WebSocket clients and as server-sent events (docs/live.md).
 live:
-  # The key that signs the clients' tokens, at least 32 characters. Without it, http.token is the key.
-  # key: another-long-random-text-of-32-bytes
-  # A file that contains the key.
-  # key_file: /run/secrets/gaia-live-key
   # The time between heartbeats to a client.
   heartbeat_ms: 15000
   # A client is disconnected if it reads nothing, or does not answer a ping, for this long.
   timeout_ms: 45000
   # How many clients a process accepts per second. Others are told when to come back.
   connects_per_s: 2000
+  # The most clients of one token or user, and how many of them can connect per second.
+  principal_clients: 32
   # The memory for recent events. Older ones are read from the broker when a client needs them.
   memory_bytes: 4194304
 

@@ -32,9 +32,9 @@ struct DashboardTests {
         for key in keys { _ = try await fleet.mailbox.result(of: key) }
     }
 
-    private func token(_ store: FleetStore, _ name: String, _ role: PageUser.Role?) async throws -> String {
+    private func token(_ store: FleetStore, _ name: String, _ grants: Grant...) async throws -> String {
         let secret = AccessSecret.random()
-        _ = try await store.addAccessToken(name, hash: AccessSecret.hash(secret), subsystems: ["session"], role: role)
+        try await store.addToken(name, secret: secret, grants: grants)
         return secret
     }
 
@@ -193,11 +193,11 @@ struct DashboardTests {
 
     private func sessions(_ visitor: Visitor, _ all: PullFleet) async throws {
         func ask(_ name: String) async throws {
-            let token = try #require(try await all.store.accessToken(hash: AccessSecret.hash(all.secret)))
+            let token = PullCredential(principal: "token:robot:1", scopes: ["session"])
             let profile = PullProfile(name: name, host: "here", subsystems: ["session"])
             let owner = try await all.store.register(profile, with: token, lease: .seconds(3_600)).owner
             _ = try await all.store.renew(
-                PullCaller(accessToken: token.id, owner: owner), lease: .seconds(3_600),
+                PullCaller(token, owner: owner), lease: .seconds(3_600),
                 question: "\(name) asks \(Self.hostile)")
         }
         try await ask("zoe")
@@ -253,7 +253,7 @@ struct DashboardTests {
             try await ProgramGroup.use(environment: environment) { programs in
                 let (process, url) = try await HTTPFleet.serve(programs, "web")
                 try await HTTPClient.use { http in
-                    let viewer = try await FormClient(http: http, site: url).signedIn(token(fleet.store, "bo", .viewer))
+                    let viewer = try await FormClient(http: http, site: url).signedIn(token(fleet.store, "bo", .view))
                     try await Visitor.use(url) { visitor in
                         try await visitor.sees("worker-1")
                         try await visitor.sees("Live", in: "#connection")
@@ -289,16 +289,17 @@ struct DashboardTests {
             let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
             let confirmed = replay + "&confirmed=yes"
 
-            let (secret, pull) = try await (token(store, "bo", .viewer), token(store, "robot", nil))
+            let (secret, pull) = try await (token(store, "bo", .view), token(store, "robot", Grant("enqueue", "test")))
             for wrong in [pull, "wrong", ""] {
                 #expect(try await anybody.post("/sign-in", "token=\(wrong)").status == 403)
             }
-            #expect(
-                try await web.http.send("GET", web.url + "/v1/sessions", authorization: "Bearer \(secret)").status
-                    == 401)
+            try await failedSignIns(web, secret)
             #expect(try await anybody.post("/sign-in", "token=\(secret)&next=//evil.test").header("Location") == "/")
             var viewer = try await anybody.signedIn(secret)
             viewer.site = web.servers[1].url
+            // Behind one address, the name would be the same.
+            viewer.cookie.replace("-\(web.port)=", with: "-\(viewer.site.split(separator: ":")[2])=")
+            try await hiddenSubjects(web, viewer)
             for path in ["/job?id=test/k1", "/failures", "/failure?group=\(group)"] {
                 #expect(try await anybody.get(path).status == 303)
                 let page = try await viewer.get(path)
@@ -307,21 +308,13 @@ struct DashboardTests {
                     "\(page)")
                 #expect(page.header("Content-Security-Policy")?.hasPrefix("default-src 'none'") == true)
             }
-            for path in ["/job.json?id=test/k1", "/live-token"] { #expect(try await viewer.get(path).status == 403) }
-            for (old, new) in [("=1.", "=0."), ("=1.", "=1.9")] {
-                let forger = FormClient(http: web.http, site: web.url, cookie: viewer.cookie.replacing(old, with: new))
-                #expect(try await forger.get("/jobs").status == 303)
-            }
-            #expect(try await viewer.post("/action", confirmed).status == 403)
-            _ = try await store.removeAccessToken("bo")
-            #expect(try await viewer.get("/jobs").status == 303)
-
-            let hash = AccessSecret.hash(HTTPFleet.token)
-            for (end, status) in [(1, 303), (99_999_999_999, 200)] {
-                let signature = TokenSigner(key: Array(hash.utf8)).mac("0.\(end).\(hash)")
-                viewer.cookie = "\(viewer.cookie.prefix { $0 != "=" })=0.\(end).\(signature)"
-                #expect(try await viewer.get("/jobs").status == status, "a cookie works until its end")
-            }
+            #expect(try await viewer.get("/job.json?id=test/k1").status == 403)
+            let refusal = try await viewer.post("/action", confirmed)
+            #expect(refusal.status == 403 && refusal.text.contains("lacks the grant operate"))
+            try await sessions(web, secret)
+            try await store.removeToken("bo")
+            _ = try await token(store, "bo", .view)
+            try await eventually("the session to end") { [viewer] in try await viewer.get("/jobs").status == 303 }
 
             let owner = try await anybody.signedIn(HTTPFleet.token)
             let others: [[(String, String)]] = [
@@ -343,5 +336,49 @@ struct DashboardTests {
             try web.servers[1].process.signal(SIGTERM)
             #expect(await web.servers[1].process.exitStatus(within: testTimeout) == .exited(0))
         }
+    }
+
+    private func failedSignIns(_ web: HTTPFleet, _ secret: String) async throws {
+        let (anybody, start) = (FormClient(http: web.http, site: web.url), ContinuousClock.now)
+        try await withThrowingDiscardingTaskGroup { group in
+            for _ in 1...6 {
+                group.addTask {
+                    let status = try await anybody.post("/sign-in", "token=guess").status
+                    #expect([403, 429].contains(status))
+                }
+            }
+            _ = try await anybody.signedIn(secret)
+        }
+        #expect(.now - start >= .seconds(1))
+        let server = web.servers[0].process
+        #expect(try await server.awaitOutput(containing: "127.0.0.1, at /sign-in", within: testTimeout))
+    }
+
+    private func hiddenSubjects(_ web: HTTPFleet, _ viewer: FormClient) async throws {
+        var job = try Job(Work("a"), key: "personal", subject: "mina-7")
+        job.correlationID = "mina-7"
+        try await web.fleet.enqueue([job])
+        _ = try await web.fleet.mailbox.result(of: job.key)
+        for path in ["/job?id=test/personal", "/jobs?key=personal"] {
+            let page = try await viewer.get(path).text
+            #expect(page.contains("succeeded") && !page.contains("mina-7"), "\(path)")
+        }
+        #expect(try await viewer.get("/jobs?key=personal&subject=mina-7").text.contains("No jobs found"))
+    }
+
+    private func sessions(_ web: HTTPFleet, _ secret: String) async throws {
+        let anybody = FormClient(http: web.http, site: web.url)
+        let (first, second) = try await (anybody.signedIn(secret), anybody.signedIn(secret))
+        let parts = first.cookie.split(separator: "=")
+        #expect(parts[0].hasPrefix("gaia-") && !first.cookie.contains(secret))
+        #expect(try await web.http.send("GET", web.url + "/v1/nothing", authorization: "Bearer \(parts[1])").status == 401)
+        #expect(try await FormClient(http: web.http, site: web.url, cookie: "\(parts[0])=\(secret)").get("/jobs").status == 303)
+        #expect(try await first.post("/sign-out", "a=b").status == 303)
+        #expect(try await [first.get("/jobs").status, second.get("/jobs").status] == [303, 200])
+
+        let user = try await anybody.signedIn(HTTPFleet.jwt("cy", "view"))
+        #expect(try await user.get("/jobs").status == 200)
+        try await web.fleet.store.revokeUser("cy")
+        try await eventually("the user to be signed out") { try await user.get("/jobs").status == 303 }
     }
 }

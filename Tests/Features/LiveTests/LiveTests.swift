@@ -3,6 +3,7 @@ import BrowserPool
 import DevTools
 import FleetModel
 import FleetStack
+import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
@@ -13,10 +14,9 @@ import WebTestKit
 /// Most checks are in `Resources/live-clients.py`, which uses the packages websockets, PyJWT and pika.
 @Suite("Live events", .timeLimit(.minutes(30)))
 struct LiveTests {
-    private static let key = "a-key-for-tests-only-with-32-bytes"
     /// So little memory that most past events come from the broker.
     private static let settings = [
-        "GAIA_LIVE_KEY": key, "GAIA_LIVE_MEMORY_BYTES": "4096", "GAIA_LIVE_HEARTBEAT_MS": "1000",
+        "GAIA_JWT_USER_RATE": "0", "GAIA_LIVE_MEMORY_BYTES": "4096", "GAIA_LIVE_HEARTBEAT_MS": "1000",
         "GAIA_LIVE_TIMEOUT_MS": "600000",
     ].merging(HTTPFleet.listening) { $1 }
     private static let python = ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3"
@@ -34,7 +34,9 @@ struct LiveTests {
                     environment["URLS", default: ""] += " \(url)"
                     environment["PIDS", default: ""] += " \(process.processID)"
                 }
-                environment["PRINTED_TOKEN"] = try await Self.token()
+                let admin = AccessSecret.random()
+                try await place.withPool { _ = try await FleetStore(pool: $0).addToken("admin.live", secret: admin, grants: [.all]) }
+                (environment["ADMIN"], environment["PROGRAM"]) = (admin, try Program.gaia)
                 let script = "\(Program.root)/Tests/Features/LiveTests/Resources/live-clients.py"
                 let run = try await Program.run(
                     Self.python, [script] + scenarios, environment: environment, within: testTimeout * 4)
@@ -43,14 +45,9 @@ struct LiveTests {
         }
     }
 
-    private static func token() async throws -> String {
-        let arguments = ["token", "live", "ada", "--topic", "job.#", "--publish", "user.ada"]
-        return try await Program.run(Program.gaia, arguments, environment: settings).output.filter { !$0.isNewline }
-    }
-
-    @Test("Clients get only the topics that they ask for and that their tokens allow")
+    @Test("Clients get only what their tokens allow, as long as these are valid, and cannot take the places of others")
     func topics() async throws {
-        try await run("patterns", "permissions", "tokens", "invalid", "hostile", "acknowledgements", servers: 2)
+        try await run("patterns", "permissions", "tokens", "invalid", "hostile", "acknowledgements", "hidden", "endings", "greedy", servers: 2, settings: ["GAIA_PAGES_HIDDEN_TYPES": "mail.send.v1"])
     }
 
     @Test("Clients that are slow or come back get every event once, also from another process")
@@ -74,8 +71,8 @@ struct LiveTests {
     @Test("The module for browsers and the examples continue where they were after gaia web is killed")
     func browser() async throws {
         let address = "127.0.0.1:\(try Ports(count: 1).numbers[0])"
-        let settings = ["GAIA_LIVE_KEY": Self.key, "GAIA_HTTP_LISTEN": address]
-        let token = try await Self.token()
+        let settings = ["GAIA_HTTP_LISTEN": address]
+        let token = HTTPFleet.jwt("ada", "topic:broadcast", "topic:user.ada", "publish:user.ada")
         let page = try String(contentsOfFile: "\(Program.root)/docs/examples/live.html", encoding: .utf8)
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             let example = try Program.start(

@@ -29,15 +29,14 @@ struct TeacherTests {
             }
         }
 
-        func token(_ name: String, _ role: PageUser.Role) async throws -> String {
+        func token(_ name: String, _ grants: [Grant]) async throws -> String {
             let secret = AccessSecret.random()
-            _ = try await web.fleet.store.addAccessToken(
-                name, hash: AccessSecret.hash(secret), subsystems: [], role: role)
+            try await web.fleet.store.addToken(name, secret: secret, grants: grants)
             return secret
         }
 
-        func client(_ name: String, _ role: PageUser.Role) async throws -> FormClient {
-            try await FormClient(http: web.http, site: web.url).signedIn(token(name, role))
+        func client(_ name: String, _ grants: Grant...) async throws -> FormClient {
+            try await FormClient(http: web.http, site: web.url).signedIn(token(name, grants))
         }
 
         func record(_ kind: LearnerEvent.Kind, _ learner: String, in classID: String = "7b", item: String = "2")
@@ -57,12 +56,12 @@ struct TeacherTests {
             let (web, store) = (school.web, school.web.fleet.store)
             try await school.record(.help, "mina")
             try await store.endAction(store.beginAction("pause", on: "gaia", by: "ada"), outcome: "a secret")
-            let (kim, lee) = try await (school.client("kim", .teacher), school.client("lee", .teacher))
-            let (viewer, ada) = try await (school.client("bo", .viewer), school.client("ada", .operator))
+            let (kim, lee) = try await (school.client("kim", Grant("class", "7b")), school.client("lee", Grant("class", "8a")))
+            let (viewer, ada) = try await (school.client("bo", .view), school.client("ada", .all))
 
             let fleet = [
                 "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
-                "/schedules", "/limits", "/locks", "/activity", "/services", "/live-token", "/action",
+                "/schedules", "/limits", "/locks", "/activity", "/services", "/action",
             ]
             for path in fleet {
                 #expect(try await kim.get(path).status == 403, "\(path)")
@@ -70,15 +69,14 @@ struct TeacherTests {
             for path in ["/action", "/class"] { #expect(try await kim.post(path, "verb=pause").status == 403) }
             #expect(try await kim.get("/").header("Location") == "/class?id=7b")
             let paths = ["", "&view=history", "&view=earlier"].map { "/class?id=7b" + $0 }
-            for path in paths + ["/learner?class=7b&id=mina", "/class-token?class=7b"] {
-                for (client, status) in [(kim, 200), (ada, 200), (lee, 404), (viewer, 403)] {
+            for path in paths + ["/learner?class=7b&id=mina"] {
+                for (client, status) in [(kim, 200), (ada, 200), (lee, 403), (viewer, 403)] {
                     let page = try await client.get(path + "&done=1")
-                    #expect(page.status == status && !page.text.contains("a secret"), "\(path)")
+                    #expect(page.status == status && (client.cookie == ada.cookie || !page.text.contains("a secret")), "\(path)")
                 }
             }
-            for path in ["/learner?class=8a&id=mina", "/class-token?class=*"] {
-                #expect(try await lee.get(path).status == 404)
-            }
+            #expect(try await lee.get("/learner?class=8a&id=mina").status == 404)
+            #expect(try await lee.get("/class?id=7b").text.contains("lacks the grant class:7b"))
             #expect(try await !lee.get("/classes").text.contains("id=7b"))
             #expect(try await viewer.get("/classes").status == 403)
             try await store.pool.script(
@@ -88,10 +86,6 @@ struct TeacherTests {
                     try await [ada.get(path), viewer.get(path)].map {
                         $0.text.contains("\"mina") || $0.text.contains(";mina")
                     } == [true, false])
-            }
-            for token in try await [lee.get("/class-token?class=8a").text, viewer.get("/live-token?class=7b").text] {
-                let events = web.url + "/v1/events?topic=class.7b.%23"
-                #expect(try await web.http.send("GET", events, authorization: "Bearer \(token)").status == 403)
             }
 
             #expect(try await lee.post("/answer", "alert=1&answer=helped").status == 404)
@@ -104,6 +98,53 @@ struct TeacherTests {
                 #expect(response.header("Location") == "/class?id=7b&answered=\(outcome)")
             }
             #expect(try await store.actions(atMost: 10).count == 1)
+
+            try await store.removeToken("kim")
+            let namesake = try await school.client("kim", Grant("class", "8a"))
+            #expect(try await namesake.get("/class?id=7b").status == 403)
+        }
+    }
+
+    @Test("A learner writes only as herself and in her class, and an app that sends events reads nothing")
+    func learners() async throws {
+        try await School.use { school in
+            let web = school.web
+            try await web.fleet.store.remember(subsystems: ["usability"])
+            func send(_ token: String, _ type: String, _ payload: String) async throws -> HTTPAnswer {
+                let job = #"{"type": "usability.\#(type).v1", "key": "\#(UUID())", "delay_ms": 600000, "payload": \#(payload)}"#
+                return try await web.http.send("POST", web.url + "/v1/jobs", body: job, authorization: "Bearer \(token)")
+            }
+            func batch(_ members: (learner: String, classID: String)...) throws -> String {
+                let events = members.map {
+                    LearnerEvent(.help, id: "1", at: Date(), classID: $0.classID, learner: $0.learner, lesson: "a")
+                }
+                return try PayloadCoding.encode(RecordParameters(app: "test", events: events))
+            }
+            let mina = HTTPFleet.jwt("mina", "enqueue:usability", "learner:7b")
+            let app = try await school.token("app", [Grant("enqueue", "usability")])
+            let both = try batch(("mina", "7b"), ("rosa", "7b"))
+            let rating = #"{"app": "a", "class": "7b", "learner": "rosa", "lesson": "a", "rating": 1}"#
+            #expect(try await send(mina, "record", batch(("mina", "7b"))).status < 300)
+            #expect(try await send(mina, "record", both).isProblem(403, "her own data"))
+            #expect(try await send(mina, "rate", rating).isProblem(403, "her own data"))
+            #expect(try await send(mina, "record", batch(("mina", "8a"))).isProblem(403, "learner:8a"))
+            #expect(try await send(app, "record", both).status < 300)
+            for token in [mina, app, HTTPFleet.token] {
+                #expect(try await send(token, "review", #"{"at": "2026-01-31T08:00:00Z"}"#).status >= 400)
+            }
+            for path in ["/v1/jobs/usability/a", "/v1/events?topic=broadcast"] {
+                #expect(try await web.http.send("GET", web.url + path, authorization: "Bearer \(app)").status == 403)
+            }
+            #expect(try await FormClient(http: web.http, site: web.url).post("/sign-in", "token=\(app)").status == 403)
+
+            let namesakes = ["mina", "rosa"].map { learner in
+                var event = LearnerEvent(.help, id: "1", at: Date(), classID: "7b", learner: learner, lesson: "a")
+                event.name = "Rosa"
+                return event
+            }
+            _ = try await school.store.record(RecordParameters(app: "test", events: namesakes))
+            let kim = try await school.client("kim", Grant("class", "7b"))
+            #expect(try await kim.get("/class?id=7b").text.contains("Rosa (mina)"))
         }
     }
 
@@ -113,7 +154,7 @@ struct TeacherTests {
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             let school = School(web: web)
             try await school.store.setClass("7b", teacher: "kim")
-            let (kim, viewer) = try await (school.client("kim", .teacher), school.client("bo", .viewer))
+            let (kim, viewer) = try await (school.client("kim", Grant("class", "7b")), school.client("bo", .view))
             #expect(try await kim.get("/").header("Location") == "/class?id=7b")
             #expect(try await kim.get("/class?id=7b").status == 200)
             #expect(try await kim.get("/classroom.js").status == 200)
@@ -131,13 +172,13 @@ struct TeacherTests {
             try await school.record(.help, "mina", item: "10")
             try await school.record(.correct, "rosa", item: "9")
             try await school.record(.help, "zoe", in: "orphans")
-            let kim = try await school.client("kim", .teacher)
+            let kim = try await school.client("kim", Grant("class", "7b"), Grant("class", "9c"))
             #expect(try await kim.get("/").header("Location") == "/classes")
             let page = try await kim.get("/class?id=7b").text
             #expect(
                 page.contains("1 more queued") && page.contains("1 waiting in <bdi>9c") && !page.contains("<article"))
             #expect(page.contains("<ol class='heat'><li data-level='0'><span><bdi>9<"))
-            let list = try await school.client("ada", .operator).get("/classes").text
+            let list = try await school.client("ada", .all).get("/classes").text
             let first = list.split(separator: "<tr>")[2]
             #expect(first.contains("no teacher<") && first.contains("1 escalated"))
         }
@@ -147,7 +188,7 @@ struct TeacherTests {
     func live() async throws {
         try await School.use { school in
             let link = try await FaultyLink.start(to: Int(school.web.port))
-            let token = try await school.token("kim", .teacher)
+            let token = try await school.token("kim", [Grant("class", "7b")])
             try await Visitor.use("http://127.0.0.1:\(link.port)", token: token, home: "No alerts right now") {
                 visitor in
                 try await feed(visitor, school, link)
@@ -214,6 +255,7 @@ struct TeacherTests {
         try await visitor.open("/learner?class=7b&id=mina", showing: "pizza")
         try await visitor.open("/class?id=7b", showing: "<script>")
         try await visitor.open("/#token=\(HTTPFleet.token)", showing: "Overview")
-        try await visitor.open("/#token=\(school.token("lee", .teacher))", showing: "8a")
+        let lee = try await school.token("lee", [Grant("class", "8a")])
+        try await visitor.open("/#token=\(lee)", showing: "8a")
     }
 }

@@ -1,12 +1,12 @@
 """Clients of live events, for LiveTests: live-clients.py SCENARIO... They use only libraries that are not ours."""
-import json, os, signal, socket, sys, time, urllib.error, urllib.request
+import hashlib, json, os, re, signal, socket, subprocess, sys, time, urllib.error, urllib.request
 
 import jwt, pika
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 URLS, PIDS = os.environ["URLS"].split(), [int(pid) for pid in os.environ["PIDS"].split()]
-KEY, TIMEOUT = os.environ["GAIA_LIVE_KEY"], 240
+KEY, ADMIN, TIMEOUT = os.environ["GAIA_JWT_SECRET"], os.environ["ADMIN"], 240
 broker = pika.BlockingConnection(pika.URLParameters(os.environ["GAIA_AMQP_URL"] + "?heartbeat=0")).channel()
 broker.confirm_delivery()
 
@@ -24,7 +24,20 @@ def eventually(question):
 
 
 def token(user="ada", key=KEY, algorithm="HS256", **claims):
-    return jwt.encode({"sub": user, "exp": time.time() + 3600, "topics": ["#"], **claims}, key, algorithm)
+    claims = {"sub": user, "aud": "gaia", "exp": time.time() + 3600, "scope": "topic:#", **claims}
+    return jwt.encode(claims, key, algorithm)
+
+
+def gaia(*arguments):
+    return subprocess.run([os.environ["PROGRAM"], *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def signed_in(secret):
+    """The cookie of a browser."""
+    form = f"token={secret}"
+    head = f"Host: {URLS[0][7:]}\r\nOrigin: {URLS[0]}\r\nConnection: close\r\nContent-Length: {len(form)}"
+    answer = raw(f"POST /sign-in HTTP/1.1\r\n{head}\r\n\r\n{form}").makefile("rb")
+    return next(found[1] for line in answer if (found := re.match("(?i)set-cookie: ([^;]*)", line.decode())))
 
 
 def publish(topic, *values):
@@ -32,7 +45,7 @@ def publish(topic, *values):
         broker.basic_publish("gaia.events", topic, value if isinstance(value, bytes) else json.dumps(value))
 
 
-def http(path, body=None, bearer=os.environ["GAIA_HTTP_TOKEN"], **headers):
+def http(path, body=None, bearer=ADMIN, **headers):
     headers = {"Authorization": f"Bearer {bearer}", "Content-Type": "application/json", **headers}
     try:
         return urllib.request.urlopen(urllib.request.Request(URLS[0] + path, body, headers), timeout=TIMEOUT)
@@ -57,7 +70,7 @@ def handshake():
 
 class Client:
     def __init__(self, secret=None, server=0, **options):
-        url = f"ws{URLS[server][4:]}/ws?access_token={secret or token()}"
+        url = f"ws{URLS[server][4:]}/ws" + ("" if "additional_headers" in options else f"?access_token={secret or token()}")
         self.socket = connect(url, open_timeout=TIMEOUT, ping_interval=None, proxy=None, **options).__enter__()
 
     def send(self, type, **members):
@@ -102,10 +115,10 @@ def patterns():
 
 
 def permissions():
-    client = Client(token("bo@example.org", topics=["class.*", "x.*.#"], publish=["class.7"]))
-    for pattern in "broadcast", "user.bo@example.org", "class.7", "x.y.#":
+    client = Client(token("bo@example.org", scope="topic:broadcast topic:class.* topic:x.*.# publish:class.7"))
+    for pattern in "broadcast", "class.7", "x.y.#":
         client.subscribe(pattern)
-    for pattern in "#", "*", "user.*", "user.ada", "class.#", "class.7.#", "x.#":
+    for pattern in "#", "*", "user.bo@example.org", "job.#", "class.#", "class.7.#", "x.#":
         same(client.send("subscribe", topic=pattern).next("error")["status"], 403)
     for topic in "broadcast", "user.bo@example.org", "class.8":
         same(client.send("publish", topic=topic, data=1).next("error")["status"], 403)
@@ -115,24 +128,80 @@ def permissions():
     for number in range(20):
         client.send("publish", topic="class.7", data=number, id=number)
     same([client.next("published")["id"] for _ in range(20)], list(range(20)))
-    same(reader.next("event")["from"], "bo@example.org")
+    same(reader.next("event")["from"], "user:" + hashlib.sha256(b"bo@example.org").hexdigest())
     same(reader.data(19), list(range(1, 20)))
-    same(http("/v1/events?topic=broadcast", b"1", token()).status, 401)
-    same(http("/connections", bearer=token()).status, 401)
+    same(http("/v1/events?topic=broadcast", b"1", token()).status, 403)
+    same(http("/connections", bearer=token()).status, 403)
     same(http("/v1/events?topic=broadcast", b'"all"').status, 204)
-    same(client.data(1), ["all"])
+    assert client.next("event")["from"].startswith("token:admin.live:")
+    same(http("/v1/events?topic=job.discarded", b"1").status, 400)
+    Client(token(scope="enqueue:usability")).closed(4403)
+
+
+def hidden():
+    """The type mail.send.v1 is in pages.hidden_types."""
+    def page(scope, origin=URLS[0]):
+        return Client(origin=origin, additional_headers={"Cookie": signed_in(token(scope=scope))})
+
+    for origin in None, "null", "http://evil.test", URLS[1]:
+        page("view", origin).closed(4401)
+    types = ["usability.record.v1", "memory.search.v1", "mail.send.v1", "rejected", "api.request.v1"]
+    clients = [
+        (page("view"), types[4:]), (page("view read:*"), types[:2] + types[4:]), (Client(), types[4:]),
+        (Client(token(scope="view read:memory")), [types[1], types[4]]), (Client(token(scope="topic:job.# read:*")), types),
+    ]
+    start = [client.subscribe("job.#") for client, _ in clients][0]
+    for type in types:
+        publish("job.rejected" if type == "rejected" else "job.discarded", {"data": {"job": type}})
+    for client, wanted in clients:
+        same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
+        client.subscribe("job.#", start)
+        same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
+    teacher = page("class:7b")
+    teacher.subscribe("class.7b.#")
+    for pattern in "class.8a.#", "class.*.#", "job.#":
+        same(teacher.send("subscribe", topic=pattern).next("error")["status"], 403)
+
+
+def endings():
+    secret = gaia("token", "add", "screen", "--grant", "topic:a")
+    clients = [Client(additional_headers={"Authorization": f"Bearer {secret}"}), Client(token("gone", iat=int(time.time()) - 5))]
+    other = Client()
+    for client in *clients, other:
+        client.subscribe("a")
+    stream = http("/v1/events?topic=a", bearer=secret)
+    gaia("token", "remove", "screen")
+    gaia("token", "revoke", "--user", "gone")
+    for client in clients:
+        client.closed(4401)
+    end = time.monotonic() + TIMEOUT
+    assert any(b'"code":4401' in line or time.monotonic() > end for line in stream) and time.monotonic() <= end
+    publish("a", "still")
+    same(other.data(1), ["still"])
+
+
+def greedy():
+    def accepted(user):
+        client = Client(token(user))
+        return json.loads(client.socket.recv(TIMEOUT))["type"] == "hello" and client
+
+    clients = [eventually(lambda: accepted("greedy")) for _ in range(32)]
+    assert "too often" not in Client(token("greedy")).closed(1013)["message"]
+    same(len(listed("greedy")), 32)
+    Client(token("modest")).subscribe("a")
+    clients[0].socket.close()
+    eventually(lambda: accepted("greedy"))
 
 
 def tokens():
     for secret in (
         "x", token(key="k" * 32), token(key=None, algorithm="none"), token(exp=1), token(exp=None), token("*"),
-        token(aud="shop"), token(nbf=time.time() + 999), token(topics="#"), os.environ["GAIA_HTTP_TOKEN"],
+        token(aud="shop"), token(nbf=time.time() + 999), ADMIN,
     ):
         client = Client(secret)
         same(json.loads(client.socket.recv(TIMEOUT)).get("code"), 4401)
     assert "expired" in Client(token(exp=time.time() + 1)).closed(4401)["message"]
     Client(token(aud=["shop", "gaia"])).subscribe("a")
-    same(jwt.decode(os.environ["PRINTED_TOKEN"], KEY, ["HS256"])["topics"], ["job.#"])
 
 
 def invalid():
@@ -140,7 +209,7 @@ def invalid():
         client = Client()
         client.socket.send(message)
         assert "retry_ms" not in client.closed(4400)
-    client = Client(token(publish=["#"]))
+    client = Client(token(scope="topic:# publish:#"))
     for type, members in [("subscribe", {"topic": topic}) for topic in ("", "a..b", "#.a", "a" * 256, 7)] + [
         ("subscribe", {"topic": "a", "after": after}) for after in (-2, "1", 1.5, 2**63 - 1)
     ] + [("ack", {"count": 1}), ("publish", {"topic": "a.*", "data": 1}), ("publish", {"topic": "a"}), ("dance", {})]:
@@ -222,7 +291,7 @@ def event_stream():
                 yield fields
             fields = {}
 
-    same(http("/v1/events?topic=s.a", bearer=token(topics=[])).status, 403)
+    same(http("/v1/events?topic=s.a", bearer=token(scope="topic:s.b")).status, 403)
     with http("/v1/events?topic=s.a,s.b", bearer=token("sse")) as response:
         stream = messages(response)
         same([next(stream)["event"] for _ in "ab"], ["subscribed"] * 2)
