@@ -135,7 +135,7 @@ package final class LiveHub: WebPart {
         guard let shard = shards.first(where: { $0.loop === transport.channel.eventLoop }) else {
             preconditionFailure("the server runs on the shared event loops")
         }
-        let id: Int, portion: Portion
+        let id: Int, portion: Share.Portion
         do { (id, portion) = try admit(grant.caller) } catch {
             refuse(transport, error)
             return nil
@@ -167,8 +167,8 @@ package final class LiveHub: WebPart {
         transport.channel.closeFuture.whenComplete { _ in portion.giveBack() }
     }
 
-    private func admit(_ caller: Caller) throws(LiveClose) -> (id: Int, Portion) {
-        let portion: Portion
+    private func admit(_ caller: Caller) throws(LiveClose) -> (id: Int, Share.Portion) {
+        let portion: Share.Portion
         do { portion = try clients.take(for: caller) } catch { throw LiveClose(error) }
         return (try pace(caller.principal), portion)
     }

@@ -112,7 +112,9 @@ struct WebSocketChannel: ServerChildChannel {
         let transport = LiveTransport(kind: .webSocket, channel: channel)
         var connection: LiveConnection?
         switch grant {
-        case .success(let grant): connection = try hub.connect(transport, grant)
+        case .success(let grant):
+            connection = try hub.connect(transport, grant)
+            if connection != nil { channel.assign(to: grant.caller.principal) }
         case .failure(let problem): hub.refuse(transport, LiveClose(problem))
         }
         try channel.pipeline.syncOperations.addHandlers(

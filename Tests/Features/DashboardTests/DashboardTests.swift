@@ -32,12 +32,6 @@ struct DashboardTests {
         for key in keys { _ = try await fleet.mailbox.result(of: key) }
     }
 
-    private func token(_ store: FleetStore, _ name: String, _ grants: Grant...) async throws -> String {
-        let secret = AccessSecret.random()
-        try await store.addToken(name, secret: secret, grants: grants)
-        return secret
-    }
-
     @Test("An operator uses every page and every action in Chromium")
     func everything() async throws {
         let isFixed = ObservedValue(false)
@@ -53,7 +47,8 @@ struct DashboardTests {
                 try await controls(visitor, all.store)
                 try await sessions(visitor, all)
                 try await visitor.open("/activity", showing: "The lock was taken")
-                #expect(try await all.store.actions(atMost: 100).allSatisfy { $0.actor == "ada" && $0.outcome != nil })
+                let actions = try await all.store.actions(atMost: 100).filter { $0.actor != "command" }
+                #expect(actions.allSatisfy { $0.actor == "ada" && $0.outcome != nil })
                 try await visitor.click("Sign out")
                 try await visitor.sees("Sign in")
                 #expect(try await visitor.value("(await fetch('/jobs')).redirected") == "true")
@@ -253,7 +248,7 @@ struct DashboardTests {
             try await ProgramGroup.use(environment: environment) { programs in
                 let (process, url) = try await HTTPFleet.serve(programs, "web")
                 try await HTTPClient.use { http in
-                    let viewer = try await FormClient(http: http, site: url).signedIn(token(fleet.store, "bo", .view))
+                    let viewer = try await FormClient(http: http, site: url).signedIn(fleet.store.addTestToken("bo", ["view"]))
                     try await Visitor.use(url) { visitor in
                         try await visitor.sees("worker-1")
                         try await visitor.sees("Live", in: "#connection")
@@ -289,7 +284,7 @@ struct DashboardTests {
             let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
             let confirmed = replay + "&confirmed=yes"
 
-            let (secret, pull) = try await (token(store, "bo", .view), token(store, "robot", Grant("enqueue", "test")))
+            let (secret, pull) = try await (web.addToken("bo", "view"), web.addToken("robot", "enqueue:test"))
             for wrong in [pull, "wrong", ""] {
                 #expect(try await anybody.post("/sign-in", "token=\(wrong)").status == 403)
             }
@@ -313,7 +308,7 @@ struct DashboardTests {
             #expect(refusal.status == 403 && refusal.text.contains("lacks the grant operate"))
             try await sessions(web, secret)
             try await store.removeToken("bo")
-            _ = try await token(store, "bo", .view)
+            _ = try await web.addToken("bo", "view")
             try await eventually("the session to end") { [viewer] in try await viewer.get("/jobs").status == 303 }
 
             let owner = try await anybody.signedIn(HTTPFleet.token)

@@ -3,7 +3,6 @@ import BrowserPool
 import DevTools
 import FleetModel
 import FleetStack
-import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
@@ -34,9 +33,7 @@ struct LiveTests {
                     environment["URLS", default: ""] += " \(url)"
                     environment["PIDS", default: ""] += " \(process.processID)"
                 }
-                let admin = AccessSecret.random()
-                try await place.withPool { _ = try await FleetStore(pool: $0).addToken("admin.live", secret: admin, grants: [.all]) }
-                (environment["ADMIN"], environment["PROGRAM"]) = (admin, try Program.gaia)
+                (environment["ADMIN"], environment["PROGRAM"]) = (HTTPFleet.token, try Program.gaia)
                 let script = "\(Program.root)/Tests/Features/LiveTests/Resources/live-clients.py"
                 let run = try await Program.run(
                     Self.python, [script] + scenarios, environment: environment, within: testTimeout * 4)

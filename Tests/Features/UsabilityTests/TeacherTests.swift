@@ -29,14 +29,8 @@ struct TeacherTests {
             }
         }
 
-        func token(_ name: String, _ grants: [Grant]) async throws -> String {
-            let secret = AccessSecret.random()
-            try await web.fleet.store.addToken(name, secret: secret, grants: grants)
-            return secret
-        }
-
-        func client(_ name: String, _ grants: Grant...) async throws -> FormClient {
-            try await FormClient(http: web.http, site: web.url).signedIn(token(name, grants))
+        func client(_ name: String, _ grants: String...) async throws -> FormClient {
+            try await FormClient(http: web.http, site: web.url).signedIn(web.addToken(name, grants))
         }
 
         func record(_ kind: LearnerEvent.Kind, _ learner: String, in classID: String = "7b", item: String = "2")
@@ -56,8 +50,8 @@ struct TeacherTests {
             let (web, store) = (school.web, school.web.fleet.store)
             try await school.record(.help, "mina")
             try await store.endAction(store.beginAction("pause", on: "gaia", by: "ada"), outcome: "a secret")
-            let (kim, lee) = try await (school.client("kim", Grant("class", "7b")), school.client("lee", Grant("class", "8a")))
-            let (viewer, ada) = try await (school.client("bo", .view), school.client("ada", .all))
+            let (kim, lee) = try await (school.client("kim", "class:7b"), school.client("lee", "class:8a"))
+            let (viewer, ada) = try await (school.client("bo", "view"), school.client("ada", "*"))
 
             let fleet = [
                 "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
@@ -100,7 +94,7 @@ struct TeacherTests {
             #expect(try await store.actions(atMost: 10).count == 1)
 
             try await store.removeToken("kim")
-            let namesake = try await school.client("kim", Grant("class", "8a"))
+            let namesake = try await school.client("kim", "class:8a")
             #expect(try await namesake.get("/class?id=7b").status == 403)
         }
     }
@@ -121,7 +115,7 @@ struct TeacherTests {
                 return try PayloadCoding.encode(RecordParameters(app: "test", events: events))
             }
             let mina = HTTPFleet.jwt("mina", "enqueue:usability", "learner:7b")
-            let app = try await school.token("app", [Grant("enqueue", "usability")])
+            let app = try await school.web.addToken("app", "enqueue:usability")
             let both = try batch(("mina", "7b"), ("rosa", "7b"))
             let rating = #"{"app": "a", "class": "7b", "learner": "rosa", "lesson": "a", "rating": 1}"#
             #expect(try await send(mina, "record", batch(("mina", "7b"))).status < 300)
@@ -143,7 +137,7 @@ struct TeacherTests {
                 return event
             }
             _ = try await school.store.record(RecordParameters(app: "test", events: namesakes))
-            let kim = try await school.client("kim", Grant("class", "7b"))
+            let kim = try await school.client("kim", "class:7b")
             #expect(try await kim.get("/class?id=7b").text.contains("Rosa (mina)"))
         }
     }
@@ -154,7 +148,7 @@ struct TeacherTests {
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             let school = School(web: web)
             try await school.store.setClass("7b", teacher: "kim")
-            let (kim, viewer) = try await (school.client("kim", Grant("class", "7b")), school.client("bo", .view))
+            let (kim, viewer) = try await (school.client("kim", "class:7b"), school.client("bo", "view"))
             #expect(try await kim.get("/").header("Location") == "/class?id=7b")
             #expect(try await kim.get("/class?id=7b").status == 200)
             #expect(try await kim.get("/classroom.js").status == 200)
@@ -172,13 +166,13 @@ struct TeacherTests {
             try await school.record(.help, "mina", item: "10")
             try await school.record(.correct, "rosa", item: "9")
             try await school.record(.help, "zoe", in: "orphans")
-            let kim = try await school.client("kim", Grant("class", "7b"), Grant("class", "9c"))
+            let kim = try await school.client("kim", "class:7b", "class:9c")
             #expect(try await kim.get("/").header("Location") == "/classes")
             let page = try await kim.get("/class?id=7b").text
             #expect(
                 page.contains("1 more queued") && page.contains("1 waiting in <bdi>9c") && !page.contains("<article"))
             #expect(page.contains("<ol class='heat'><li data-level='0'><span><bdi>9<"))
-            let list = try await school.client("ada", .all).get("/classes").text
+            let list = try await school.client("ada", "*").get("/classes").text
             let first = list.split(separator: "<tr>")[2]
             #expect(first.contains("no teacher<") && first.contains("1 escalated"))
         }
@@ -188,7 +182,7 @@ struct TeacherTests {
     func live() async throws {
         try await School.use { school in
             let link = try await FaultyLink.start(to: Int(school.web.port))
-            let token = try await school.token("kim", [Grant("class", "7b")])
+            let token = try await school.web.addToken("kim", "class:7b")
             try await Visitor.use("http://127.0.0.1:\(link.port)", token: token, home: "No alerts right now") {
                 visitor in
                 try await feed(visitor, school, link)
@@ -255,7 +249,7 @@ struct TeacherTests {
         try await visitor.open("/learner?class=7b&id=mina", showing: "pizza")
         try await visitor.open("/class?id=7b", showing: "<script>")
         try await visitor.open("/#token=\(HTTPFleet.token)", showing: "Overview")
-        let lee = try await school.token("lee", [Grant("class", "8a")])
+        let lee = try await school.web.addToken("lee", "class:8a")
         try await visitor.open("/#token=\(lee)", showing: "8a")
     }
 }

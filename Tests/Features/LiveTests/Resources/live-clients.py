@@ -133,7 +133,7 @@ def permissions():
     same(http("/v1/events?topic=broadcast", b"1", token()).status, 403)
     same(http("/connections", bearer=token()).status, 403)
     same(http("/v1/events?topic=broadcast", b'"all"').status, 204)
-    assert client.next("event")["from"].startswith("token:admin.live:")
+    assert client.next("event")["from"].startswith("token:test-admin:")
     same(http("/v1/events?topic=job.discarded", b"1").status, 400)
     Client(token(scope="enqueue:usability")).closed(4403)
 
