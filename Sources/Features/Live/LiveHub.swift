@@ -219,8 +219,9 @@ package final class LiveHub: WebPart {
         let list = Route(.get, needs: .grant(.operate), query: ["after", "limit", "user"]) {
             try await self.connections($0.target)
         }
+        let script = ByteBuffer(string: EmbeddedText.gaia_live_js)
         let module = Route(.get, needs: .anyone) { _ in
-            .json(.ok, Array(EmbeddedText.gaia_live_js.utf8), type: "text/javascript")
+            .json(.ok, script, type: "text/javascript")
         }
         // ``WebSocketChannel`` takes the handshakes, and checks their tokens.
         let noHandshake = Route(.get, needs: .anyone, query: ["access_token"]) { _ in
