@@ -66,7 +66,7 @@ extension FleetConfiguration {
     package func amqp(_ name: String) throws(ConfigurationError) -> AMQPConfiguration {
         guard let amqpURL else {
             throw ConfigurationError(
-                "no broker is configured: set amqp.url (GAIA_AMQP_URL), or use './gaia up' or './gaia demo', which start one"
+                "no broker is configured: set amqp.url (GAIA_AMQP_URL), or use './gaia up' or './gaia demo', which start one" + Self.noteOnHTTP
             )
         }
         let password = try amqpPasswordFile.map { file throws(ConfigurationError) in
@@ -90,7 +90,7 @@ extension FleetConfiguration {
         guard let databaseURL else {
             throw ConfigurationError(
                 "no database is configured: set database.url (GAIA_DATABASE_URL), or use './gaia up' or './gaia demo', "
-                    + "which start one")
+                    + "which start one" + Self.noteOnHTTP)
         }
         let password = try databasePasswordFile.map { file throws(ConfigurationError) in
             try Self.secret("database.password_file", in: file)

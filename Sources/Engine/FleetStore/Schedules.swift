@@ -71,20 +71,6 @@ package struct CronRecord: Sendable {
         return isOverdue ? "overdue" : waitsFor == nil ? "active" : "waiting"
     }
 
-    /// What it does and its state, for people. The payload and the times are left to the caller.
-    package var facts: [(String, String)] {
-        let facts: [(String, String?)] = [
-            ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", expression),
-            ("zone", zone),
-            ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
-            ("deadline", deadline.map(Backoff.text)), ("attempts", attemptsMax.map { String($0) }),
-            ("backoff", backoff),
-            ("urgent", isUrgent ? "yes" : nil), ("reply to", replyTo), ("correlation id", correlationID),
-            ("subject", subject),
-        ]
-        return facts.compactMap { name, value in value.map { (name, $0) } }
-    }
-
     fileprivate init(_ row: PostgresRow) throws {
         (name, expression, zone) = try (row.get("name"), row.get("expression"), row.get("zone"))
         (type, payload) = try (row.get("type"), row.get("payload"))

@@ -36,11 +36,11 @@ final class Dashboard: Sendable {
         action("replay group") { try $0.replayGroup() }
         action("stop replay") { $0.stopReplay() }
         action("drop group") { try $0.dropGroup() }
-        action("pause") { try await $0.pause() }
+        action("pause") { $0.pause() }
         action("resume") { $0.resume() }
         action("pause schedule") { $0.pauseSchedule(true) }
         action("resume schedule") { $0.pauseSchedule(false) }
-        action("run schedule") { try $0.runSchedule() }
+        action("run schedule") { $0.runSchedule() }
         action("remove schedule") { $0.removeSchedule() }
         action("set limit") { try $0.setLimit() }
         action("open limit") { $0.openLimit() }

@@ -3,7 +3,6 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
-import Foundation
 
 /// `gaia cron`
 struct CronCommand: AsyncParsableCommand {
@@ -48,26 +47,15 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let loaded = try settings.load()
-                let schedule = try checked(payloadBytesMax: loaded.shared.payloadBytesMax)
-                try loaded.features.require(subsystems: [schedule.job.type.subsystem])
-                let answer = try await loaded.withMigratedStore("gaia cron set") { store in
-                    if let refusal = try await store.knownTypes().refusal(of: schedule.job.type) {
-                        throw ProcessFailure(.usage, "--type: \(refusal)")
-                    }
-                    return try await store.put(schedule)
-                }
-                let parts = [answer.remark, answer.isPaused ? nil : "next job at \(answer.nextAt)"]
+                let answer = try await settings.load().perform(SetSchedule(checked()))
+                let parts = [answer.message, answer.nextAt.map { "next tick at \($0)" }]
                 Terminal.print("\(name): \(parts.compactMap(\.self).joined(separator: "; "))")
             }
         }
 
         private func usage(_ text: String) -> ProcessFailure { ProcessFailure(.usage, text) }
 
-        private func checked(payloadBytesMax: Int) throws -> CronSchedule {
-            guard !name.isEmpty, name.utf8.count <= CronSchedule.nameBytesMax, Job.flaw(inKey: name) == nil else {
-                throw usage("the name must be 1 to \(CronSchedule.nameBytesMax) bytes of printable text")
-            }
+        private func checked() throws -> CronSchedule {
             guard let catchUp = CronCatchUp(rawValue: catchUp) else {
                 throw usage("--catch-up must be skip, last or all")
             }
@@ -87,38 +75,8 @@ struct CronCommand: AsyncParsableCommand {
             } catch {
                 throw usage("--payload: \(error)")
             }
-            guard schedule.payload.utf8.count <= payloadBytesMax else {
-                throw usage("--payload can have at most \(payloadBytesMax) bytes")
-            }
             try options.apply(to: &schedule.job)
             return schedule
-        }
-    }
-
-    /// A schedule as JSON.
-    private struct View: Encodable {
-        struct Tick: Encodable {
-            let tick, reason: String
-            let job: String?
-        }
-
-        let name, every, zone, type, payload, catchUp, overlap, state, next: String
-        let deadline, backoff, replyTo, correlationId, subject, fault, waitsFor, last: String?
-        let attempts: Int?
-        let urgent, paused: Bool
-        let skipped: Int
-        let skippedTicks: [Tick]?
-
-        init(_ record: CronRecord, _ ticks: [SkippedTick]? = nil) {
-            (name, every, zone, type, payload) = (
-                record.name, record.expression, record.zone, record.type, record.payload
-            )
-            (catchUp, overlap, state, next) = (record.catchUp, record.overlap, record.state, record.nextAt)
-            (deadline, backoff, attempts) = (record.deadline.map(Backoff.text), record.backoff, record.attemptsMax)
-            (replyTo, correlationId, subject) = (record.replyTo, record.correlationID, record.subject)
-            (fault, waitsFor, last) = (record.fault, record.waitsFor, record.lastAt)
-            (urgent, paused, skipped) = (record.isUrgent, record.paused, record.skipped)
-            skippedTicks = ticks?.map { Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description) }
         }
     }
 
@@ -132,13 +90,19 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let records = try await settings.load().withMigratedStore("gaia cron list") { try await $0.schedules() }
-                if json { return Terminal.print(try Terminal.json(records.map { View($0) })) }
-                let rows = records.map { record -> [String] in
+                let loaded = try settings.load()
+                var schedules: [ScheduleView] = []
+                var page: [ScheduleView]
+                repeat {
+                    page = try await loaded.perform(ListSchedules(after: schedules.last?.name)).schedules
+                    schedules += page
+                } while page.count == ListSchedules.pageMax
+                if json { return try CronCommand.print(json: schedules) }
+                let rows = schedules.map { schedule -> [String] in
                     [
-                        record.name, record.expression, record.zone, record.type, record.catchUp, record.overlap,
-                        record.state, record.paused ? "-" : record.nextAt, record.lastAt ?? "-",
-                        Terminal.grouped(record.skipped),
+                        schedule.name, schedule.every, schedule.zone, schedule.type, schedule.catchUp, schedule.overlap,
+                        schedule.state, schedule.paused ? "-" : schedule.nextAt, schedule.lastAt ?? "-",
+                        Terminal.grouped(schedule.skipped),
                     ]
                 }
                 Terminal.print(
@@ -166,20 +130,18 @@ struct CronCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let (record, ticks) = try await settings.load().withMigratedStore("gaia cron show") { store in
-                    guard let record = try await store.schedule(named: name) else { throw CronCommand.notFound(name) }
-                    return (record, try await store.skippedTicks(of: name))
-                }
-                if json { return Terminal.print(try Terminal.json(View(record, ticks))) }
+                let schedule = try await settings.load().perform(ShowSchedule(name))
+                if json { return try CronCommand.print(json: schedule) }
                 let facts =
-                    record.facts + [
-                        ("payload", record.payload), ("next", record.paused ? "-" : record.nextAt),
-                        ("last", record.lastAt ?? "-"),
+                    schedule.facts + [
+                        ("payload", schedule.payload?.text ?? "-"), ("next", schedule.paused ? "-" : schedule.nextAt),
+                        ("last", schedule.lastAt ?? "-"),
                     ]
-                Terminal.print(Terminal.table(["schedule", record.name], facts.map { [$0.0, $0.1] }))
-                if ticks.isEmpty { return }
-                let rows = ticks.prefix(Self.ticksMax).map {
-                    [$0.tick, $0.reason.rawValue, $0.reason.explanation(job: $0.job)]
+                Terminal.print(Terminal.table(["schedule", schedule.name], facts.map { [$0.0, $0.1] }))
+                guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
+                let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
+                    let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(job: tick.job.flatMap { JobIdentity($0) })
+                    return [tick.tick, tick.reason, why ?? ""]
                 }
                 Terminal.print("\n" + Terminal.table(["skipped tick", "reason", "why"], rows))
                 if ticks.count > rows.count { Terminal.print("to see older ticks, add --json") }
@@ -205,26 +167,10 @@ struct CronCommand: AsyncParsableCommand {
         @Flag(name: .long, help: "Create the job even if an earlier one has not ended.")
         var force = false
 
-        func validate() throws {
-            if let id, !CronRunAnswer.isID(id) { throw ValidationError("--id: \(CronRunAnswer.idRule)") }
-        }
-
         func run() async throws {
             try await report {
-                let answer = try await settings.load().withMigratedStore("gaia cron run") {
-                    try await $0.runSchedule(name, id: id ?? UUID().uuidString.lowercased(), ignoresOverlap: force)
-                }
-                guard let answer else { throw CronCommand.notFound(name) }
-                switch answer.outcome {
-                case .scheduled, .duplicate: Terminal.print("\(answer.job) \(answer.outcome.rawValue)")
-                case .conflict:
-                    throw ProcessFailure(
-                        .refused, "another producer has used the key \(answer.job); choose another --id")
-                case .overlap:
-                    throw ProcessFailure(
-                        .refused,
-                        "\(answer.job) has not ended, and the schedule allows no overlap; wait, or add --force")
-                }
+                let answer = try await settings.load().perform(RunSchedule(name, id: id, force: force))
+                Terminal.print("\(answer.job) \(answer.status)")
             }
         }
     }
@@ -236,7 +182,7 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {
-            try await CronCommand.change(name, settings, "paused") { try await $0.pauseSchedule($1, true) }
+            try await CronCommand.change(PauseSchedule(name, true), settings)
         }
     }
 
@@ -246,7 +192,7 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {
-            try await CronCommand.change(name, settings, "resumed") { try await $0.pauseSchedule($1, false) }
+            try await CronCommand.change(PauseSchedule(name, false), settings)
         }
     }
 
@@ -257,23 +203,20 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument var name: String
         func run() async throws {
-            try await CronCommand.change(name, settings, "removed") { try await $0.removeSchedule($1) }
+            try await CronCommand.change(RemoveSchedule(name), settings)
         }
     }
 
-    private static func notFound(_ name: String) -> ProcessFailure {
-        ProcessFailure(.notFound, "there is no schedule '\(name)'; to see all: gaia cron list")
+    /// Numbers in payloads keep all their digits.
+    private static func print(json value: some Encodable) throws {
+        Terminal.print(PrintableText(json: RawJSON(unchecked: try PayloadCoding.encode(value)).indented))
     }
 
-    private static func change(
-        _ name: String, _ settings: SettingsOptions, _ word: String,
-        _ change: @escaping @Sendable (FleetStore, String) async throws -> Bool
-    ) async throws {
+    private static func change<Request: FleetOperation>(_ request: Request, _ settings: SettingsOptions) async throws
+    where Request.Answer == Changed {
         try await report {
-            guard try await settings.load().withMigratedStore("gaia cron", { try await change($0, name) }) else {
-                throw notFound(name)
-            }
-            Terminal.print("\(name): \(word)")
+            let answer = try await settings.load().perform(request)
+            Terminal.print("\(answer.name): \(answer.outcome)")
         }
     }
 }

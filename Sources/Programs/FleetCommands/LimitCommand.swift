@@ -2,7 +2,6 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
-import FleetStore
 import Foundation
 
 /// A number, or `none` to remove that part of a limit.
@@ -47,10 +46,14 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let limits = try await settings.load().withMigratedStore("gaia limit list") { store in
-                    try await store.limits()
+                let answer = try await settings.load().perform(ListLimits())
+                let limits = answer.limits
+                defer {
+                    if answer.truncated {
+                        Terminal.error("gaia: only the first \(Terminal.grouped(limits.count)) limits are shown")
+                    }
                 }
-                if json { return Terminal.print(try Terminal.json(limits.map(LimitView.init))) }
+                if json { return Terminal.print(try Terminal.json(limits)) }
                 if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
                 Terminal.print(
                     Terminal.table(
@@ -62,9 +65,6 @@ struct LimitCommand: AsyncParsableCommand {
                                 Self.number(limit.used), limit.closedUntil ?? "-", limit.reason ?? "-",
                             ]
                         }))
-                if limits.count == FleetStore.limitsListedMax {
-                    Terminal.error("gaia: only the first \(Terminal.grouped(limits.count)) limits are shown")
-                }
             }
         }
 
@@ -97,7 +97,6 @@ struct LimitCommand: AsyncParsableCommand {
         var concurrency: LimitNumber?
 
         func validate() throws {
-            try LimitCommand.check(name)
             if rate == nil, burst == nil, concurrency == nil {
                 throw ValidationError("give --rate, --burst or --concurrency")
             }
@@ -109,18 +108,13 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withMigratedStore("gaia limit set") {
-                    [name, rate, burst, concurrency] store in
-                    try await store.setLimit(
-                        name, rate: rate?.value, burst: burst, concurrency: concurrency.map { Int($0.value) })
-                    let rules = try await store.limitRules().rules
-                    guard let rule = rules.first(where: { ExactText($0.name) == ExactText(name) }) else { return }
-                    let parts = [
-                        rule.rate.map { "\(List.number($0)) per second, burst \(List.number(rule.burst ?? 0))" },
-                        rule.concurrency.map { "\(Terminal.grouped($0)) at once" },
-                    ].compactMap(\.self)
-                    Terminal.print("\(name): \(parts.joined(separator: "; "))")
-                }
+                let limit = try await settings.load().perform(
+                    SetLimit(name, rate: rate?.value, burst: burst, concurrency: concurrency.map { Int($0.value) }))
+                let parts = [
+                    limit.rate.map { "\(List.number($0)) per second, burst \(List.number(limit.burst ?? 0))" },
+                    limit.concurrency.map { "\(Terminal.grouped($0)) at once" },
+                ].compactMap(\.self)
+                Terminal.print("\(name): \(parts.joined(separator: "; "))")
             }
         }
     }
@@ -135,12 +129,8 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withMigratedStore("gaia limit remove") { [name] store in
-                    guard try await store.removeLimit(name) else {
-                        throw ProcessFailure(.notFound, "there is no limit '\(name)'; to see all: gaia limit list")
-                    }
-                    Terminal.print("the limit \(name) was removed")
-                }
+                _ = try await settings.load().perform(RemoveLimit(name))
+                Terminal.print("the limit \(name) was removed")
             }
         }
     }
@@ -161,19 +151,12 @@ struct LimitCommand: AsyncParsableCommand {
             name: .customLong("for"), duration: "How long; at most a day.", in: .milliseconds(1) ... .seconds(86_400))
         var length: Duration
         @Option(name: .long, help: "The reason; gaia limit list shows it.")
-        var reason = "by an operator"
-
-        func validate() throws {
-            try LimitCommand.check(name)
-        }
+        var reason: String?
 
         func run() async throws {
             try await report {
-                try await settings.load().withMigratedStore("gaia limit close") { [name, length, reason] store in
-                    try await store.closeLimits([(name, length)], reason: reason)
-                    let until = try await store.limits().first { ExactText($0.name) == ExactText(name) }?.closedUntil
-                    Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
-                }
+                let until = try await settings.load().perform(CloseLimit(name, for: length, reason: reason)).until
+                Terminal.print(until.map { "\(name) is closed until \($0)" } ?? "\(name) is already open again")
             }
         }
     }
@@ -188,43 +171,9 @@ struct LimitCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await settings.load().withMigratedStore("gaia limit open") { [name] store in
-                    guard try await store.openLimit(name) else {
-                        throw ProcessFailure(.notFound, "'\(name)' is not closed; to see closed names: gaia limit list")
-                    }
-                    Terminal.print("\(name) is open")
-                }
+                _ = try await settings.load().perform(OpenLimit(name))
+                Terminal.print("\(name) is open")
             }
         }
-    }
-
-    fileprivate static func check(_ name: String) throws {
-        if LimitBound.isName(name) { return }
-        throw ValidationError(
-            "'\(name)' is not a valid name: use 1 to \(LimitBound.nameBytesMax) bytes without spaces, as in api.host.example.org "
-                + "or api.host.*"
-        )
-    }
-}
-
-/// A limit as it is printed.
-private struct LimitView: Encodable {
-    let name: String
-    let rate, burst: Double?
-    let concurrency: Int?
-    let held, short: Int
-    let used: Double
-    let closedUntil, reason: String?
-
-    enum CodingKeys: String, CodingKey {
-        case name, rate, burst, concurrency, held, short, reason
-        case used = "used_per_second"
-        case closedUntil = "closed_until"
-    }
-
-    init(_ record: LimitRecord) {
-        (name, rate, burst, concurrency) = (record.name, record.rate, record.burst, record.concurrency)
-        (held, short, used) = (record.held, record.short, record.used)
-        (closedUntil, reason) = (record.closedUntil, record.reason)
     }
 }

@@ -4,29 +4,6 @@ import FleetHost
 import FleetModel
 import FleetStore
 
-/// What can be paused: a type, a subsystem or the whole fleet.
-struct PauseScope: ExpressibleByArgument {
-    let name: String
-
-    init?(argument: String) {
-        if argument == "all" {
-            name = Pauses.fleet
-        } else if JobType.isSubsystem(argument) || (try? JobType(validating: argument)) != nil {
-            name = argument
-        } else {
-            return nil
-        }
-    }
-
-    /// A warning if the fleet has no type or subsystem of this name.
-    func warning(_ types: KnownTypes) -> String? {
-        let isKnown = name == Pauses.fleet || types.subsystems.contains(name) || types.types.contains(name)
-        if isKnown { return nil }
-        let closest = types.closest(to: name) ?? types.subsystems.closest(to: name)
-        return "the fleet has no type or subsystem '\(name)'" + (closest.map { "; did you mean \($0)?" } ?? "")
-    }
-}
-
 /// `gaia pause`
 struct PauseCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -38,31 +15,29 @@ struct PauseCommand: AsyncParsableCommand {
 
     @OptionGroup var settings: SettingsOptions
     @Argument(help: "A type, a subsystem, or 'all' for the whole fleet. Leave it out to list what is paused.")
-    var scope: PauseScope?
+    var scope: String?
     @Option(name: .long, help: "The reason; it is shown with the pause.")
-    var reason = ""
+    var reason: String?
     @Flag(name: .long, help: "Print JSON.")
     var json = false
 
+    func validate() throws {
+        if scope == nil, reason != nil { throw ValidationError("--reason needs a type, a subsystem or 'all'") }
+    }
+
     func run() async throws {
         try await report {
-            try await settings.load().withMigratedStore("gaia pause") { [scope, reason, json] store in
-                guard let scope else { return try PauseCommand.list(try await store.pauses(), json) }
-                let isNew = try await store.pause(scope.name, reason: reason)
-                Terminal.print("\(Pauses.text(scope.name)) is \(isNew ? "" : "already ")paused")
-                // Only a warning: the type may belong to a release that is not deployed yet.
-                if let warning = scope.warning(try await store.knownTypes()) { Terminal.error("gaia: \(warning)") }
-            }
+            guard let scope else { return try await list() }
+            let answer = try await settings.load().perform(Pause(scope, reason: reason))
+            if json { return Terminal.print(try Terminal.json(answer)) }
+            Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
+            if let warning = answer.warning { Terminal.error("gaia: \(warning)") }
         }
     }
 
-    private struct View: Encodable { let scope, reason, since: String }
-
-    private static func list(_ pauses: [PauseRecord], _ json: Bool) throws {
-        if json {
-            let views = pauses.map { View(scope: $0.scope, reason: $0.reason, since: $0.since) }
-            return Terminal.print(try Terminal.json(views))
-        }
+    private func list() async throws {
+        let pauses = try await settings.load().perform(ListPauses()).pauses
+        if json { return Terminal.print(try Terminal.json(pauses)) }
         if pauses.isEmpty { return Terminal.print("nothing is paused") }
         Terminal.print(
             Terminal.table(
@@ -78,21 +53,14 @@ struct ResumeCommand: AsyncParsableCommand {
 
     @OptionGroup var settings: SettingsOptions
     @Argument(help: "A type, a subsystem, or 'all' for the whole fleet.")
-    var scope: PauseScope
+    var scope: String
 
     func run() async throws {
         try await report {
-            try await settings.load().withMigratedStore("gaia resume") { [scope] store in
-                guard try await store.resume(scope.name) else {
-                    throw ProcessFailure(
-                        .notFound, "\(Pauses.text(scope.name)) is not paused; to see what is: gaia pause")
-                }
-                Terminal.print("\(Pauses.text(scope.name)) is resumed")
-                let others = try await store.pauses()
-                if !others.isEmpty {
-                    Terminal.print("still paused: \(others.map { Pauses.text($0.scope) }.joined(separator: ", "))")
-                }
-            }
+            let request = Resume(scope)
+            let others = try await settings.load().perform(request).pauses.map { Pauses.text($0.scope) }
+            Terminal.print("\(request.name) is resumed")
+            if !others.isEmpty { Terminal.print("still paused: \(others.joined(separator: ", "))") }
         }
     }
 }

@@ -40,7 +40,8 @@ extension JobCommand {
                     if let key {
                         try await Self.republish(key, subsystem, store)
                     } else {
-                        isComplete = try await Self.compare(store, settings, within: timeout ?? .seconds(30))
+                        isComplete = try await store.recordCommand("republish", on: "all lost jobs") {
+try await Self.compare(store, settings, within: timeout ?? .seconds(30)) }
                     }
                     if try await store.leader()?.leads != true {
                         Terminal.print(
@@ -55,7 +56,8 @@ extension JobCommand {
             guard let job = try await JobCommand.identity(key, subsystem, store) else {
                 throw ProcessFailure(.notFound, "no job has the key '\(key)'; if its message is lost, enqueue it again")
             }
-            guard try await store.republish(job) else {
+            try await store.recordCommand("republish", on: "\(job)") {
+                if try await store.republish(job) { return }
                 throw ProcessFailure(.refused, "\(job) needs no message now; see: gaia job explain \(job)")
             }
             Terminal.print("\(job) will be published again")

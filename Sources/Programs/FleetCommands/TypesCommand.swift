@@ -74,7 +74,7 @@ struct TypesCommand: AsyncParsableCommand {
                     guard try await store.knownTypes().types.contains(type) else {
                         throw ProcessFailure(.notFound, "there is no type '\(type)'; to see all: gaia types")
                     }
-                    _ = try await store.forget(type: type)
+                    try await store.recordCommand("remove type", on: type) { _ = try await store.forget(type: type) }
                 }
                 Terminal.print("\(type) was removed")
             }

@@ -273,7 +273,7 @@ struct HTTPAPITests {
             #expect(try await fleet.get("/v1/jobs/test/a/b").isProblem(404, "%2F"))
             let methods = [
                 ("/v1/jobs", "GET", "POST"), ("/v1/jobs/test/k", "POST", "GET, HEAD, DELETE"),
-                ("/v1/schedules", "DELETE", "GET, HEAD"), ("/v1/schedules/s", "PUT", "GET, HEAD, DELETE"),
+                ("/v1/schedules", "DELETE", "GET, HEAD"), ("/v1/schedules/s", "PUT", "GET, HEAD, PATCH, DELETE"),
                 ("/healthz", "POST", "GET, HEAD"), ("/openapi.json", "PUT", "GET, HEAD"),
                 ("/v1/jobs", "OPTIONS", "POST"),
             ]

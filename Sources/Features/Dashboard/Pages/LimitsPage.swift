@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -47,27 +48,14 @@ extension DashboardPages {
 
     func setLimit() throws -> Action {
         let (rate, concurrency) = try (number("rate", 0...1e12), number("concurrency", 0...1_000_000))
-        let parts: [String?] = [
-            rate.map { "the rate to \(Self.exact($0))" }, concurrency.map { "the concurrency to \($0)" },
-        ]
-        guard LimitBound.isName(self["limit"]), rate != nil || concurrency != nil else {
-            throw PageError("Give a name without spaces, and a rate or a concurrency.")
-        }
-        return Action(target: self["limit"], question: nil) {
-            try await store.setLimit(self["limit"], rate: rate, concurrency: concurrency)
-            return "Set \(parts.compactMap(\.self).joined(separator: " and "))."
-        }
+        return Action(SetLimit(self["limit"], rate: rate, concurrency: concurrency), in: operations, question: nil)
     }
 
     func openLimit() -> Action {
-        Action(target: self["limit"], question: "Open this limit before its time? Jobs use it again at once.") {
-            try await store.openLimit(self["limit"]) ? "The limit was opened." : nil
-        }
+        Action(OpenLimit(self["limit"]), in: operations, question: "Open this limit before its time? Jobs use it again at once.")
     }
 
     func removeLimit() -> Action {
-        Action(target: self["limit"], question: "Remove this limit? Jobs then run without it.") {
-            try await store.removeLimit(self["limit"]) ? "The limit was removed." : nil
-        }
+        Action(RemoveLimit(self["limit"]), in: operations, question: "Remove this limit? Jobs then run without it.")
     }
 }

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetPages
 import FleetStatus
 import FleetStore
@@ -49,7 +50,7 @@ extension DashboardPages {
         let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
         let run = button("Run now", "run schedule", ["schedule": name, "run": id], isPrimary: true)
         let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
-        let shown = schedule.facts.filter { !personal.contains($0.0) }
+        let shown = ScheduleView(schedule, in: operations).facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
             <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
             <dt>payload</dt><dd>\(content(schedule.payload, of: schedule.type, max: 2_000))</dd>\
@@ -74,31 +75,17 @@ extension DashboardPages {
         return schedule.paused ? button("Resume", "resume schedule", name) : button("Pause", "pause schedule", name)
     }
 
-    func runSchedule() throws -> Action {
-        guard CronRunAnswer.isID(self["run"]) else { throw PageError("The form is incomplete. Reload the page.") }
-        return Action(target: self["schedule"], question: "Create a job of this schedule now? Its next tick stays.") {
-            guard let answer = try await store.runSchedule(self["schedule"], id: self["run"]) else { return nil }
-            switch answer.outcome {
-            case .scheduled: return "The job \(answer.job) was created."
-            case .duplicate, .conflict: return nil
-            case .overlap:
-                throw PageError(
-                    "\(answer.job) has not ended, and the schedule allows no overlap. Wait for that job, or cancel it.",
-                    status: 409)
-            }
-        }
+    func runSchedule() -> Action {
+        Action(
+            RunSchedule(self["schedule"], id: self["run"]), in: operations,
+            question: "Create a job of this schedule now? Its next tick stays.")
     }
 
     func pauseSchedule(_ isPaused: Bool) -> Action {
-        Action(target: self["schedule"], question: nil) {
-            try await store.pauseSchedule(self["schedule"], isPaused)
-                ? "The schedule was \(isPaused ? "paused" : "resumed")." : nil
-        }
+        Action(PauseSchedule(self["schedule"], isPaused), in: operations, question: nil)
     }
 
     func removeSchedule() -> Action {
-        Action(target: self["schedule"], question: "Remove this schedule? Jobs that it has created still run.") {
-            try await store.removeSchedule(self["schedule"]) ? "The schedule was removed." : nil
-        }
+        Action(RemoveSchedule(self["schedule"]), in: operations, question: "Remove this schedule? Jobs that it has created still run.")
     }
 }

@@ -58,24 +58,14 @@ extension DashboardPages {
             ? button("Resume", "resume", ["scope": scope]) : button("Pause", "pause", ["scope": scope])
     }
 
-    func pause() async throws -> Action {
-        let (scope, known) = (self["scope"], try await store.knownTypes())
-        guard scope == Pauses.fleet || known.subsystems.contains(scope) || known.types.contains(scope) else {
-            throw PageError("The fleet has no type or subsystem '\(scope)'. Reload the page.", status: 404)
-        }
-        return Action(
-            target: Pauses.text(scope),
-            question: scope == Pauses.fleet ? "Pause everything? No job starts until you resume." : nil
-        ) {
-            try await store.pause(scope, reason: "by \(user.name)")
-                ? "Paused \(Pauses.text(scope)). Running jobs finish." : nil
-        }
+    func pause() -> Action {
+        // The id of a user stays out of the ledger.
+        Action(
+            Pause(self["scope"], reason: user.user == nil ? "by \(user.name)" : nil), in: operations,
+            question: self["scope"] == Pauses.fleet ? "Pause everything? No job starts until you resume." : nil)
     }
 
-    func resume() -> Action {
-        let name = Pauses.text(self["scope"])
-        return Action(target: name, question: nil) { try await store.resume(self["scope"]) ? "Resumed \(name)." : nil }
-    }
+    func resume() -> Action { Action(Resume(self["scope"]), in: operations, question: nil) }
 
     // MARK: Enqueue
 

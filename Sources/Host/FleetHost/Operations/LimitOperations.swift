@@ -1,0 +1,172 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// A limit, or a name that is closed or in use.
+package struct LimitView: Codable, Sendable {
+    package let name: String
+    package let rate, burst: Double?
+    package let concurrency: Int?
+    package let held, short: Int
+    package let used: Double
+    package let closedUntil, reason: String?
+
+    private enum CodingKeys: String, CodingKey {
+        case name, rate, burst, concurrency, held, short, reason
+        case used = "used_per_second"
+        case closedUntil = "closed_until"
+    }
+
+    fileprivate init(_ record: LimitRecord) {
+        (name, rate, burst, concurrency) = (record.name, record.rate, record.burst, record.concurrency)
+        (held, short, used) = (record.held, record.short, record.used)
+        (closedUntil, reason) = (record.closedUntil, record.reason)
+    }
+}
+
+package struct ListLimits: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let limits: [LimitView]
+        /// Whether there are more than these.
+        package let truncated: Bool
+    }
+
+    package static let endpoint = Endpoint(.get, "/v1/limits", needs: .grant(.view))
+
+    package init() {}
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let limits = try await context.store.limits()
+        return Answer(limits: limits.map(LimitView.init), truncated: limits.count == FleetStore.limitsListedMax)
+    }
+}
+
+/// Adds or changes a limit. A nil keeps that part, and 0 removes it. The answer is the limit as it is then.
+package struct SetLimit: FleetOperation {
+    package static let endpoint = Endpoint(
+        .patch, "/v1/limits/{name}", needs: .grant(.operate), members: ["rate", "burst", "concurrency"])
+    package let name: String
+    package let rate, burst: Double?
+    package let concurrency: Int?
+
+    package init(_ name: String, rate: Double?, burst: Double? = nil, concurrency: Int?) {
+        (self.name, self.rate, self.burst, self.concurrency) = (name, rate, burst, concurrency)
+    }
+
+    package var change: Change? { Change("set limit", on: name) }
+
+    package func check(in _: OperationContext) throws {
+        try checkLimit(name)
+        if rate == nil, burst == nil, concurrency == nil {
+            throw Problem(.unprocessableContent, "give a rate, a burst or a concurrency")
+        }
+        let isRate = rate == 0 || (1e-6...1e12).contains(rate ?? 1)
+        guard isRate, (1e-6...1e15).contains(burst ?? 1), (0...1_000_000).contains(concurrency ?? 0) else {
+            throw Problem(
+                .unprocessableContent,
+                "the rate must be 0.000001 to 10^12, the burst 0.000001 to 10^15, and the concurrency at most 1,000,000")
+        }
+    }
+
+    package func run(in context: OperationContext) async throws -> SetLimit {
+        try await context.store.setLimit(name, rate: rate, burst: burst, concurrency: concurrency)
+        let rule = try await context.store.limitRules().rules.first { ExactText($0.name) == ExactText(name) }
+        return SetLimit(name, rate: rule?.rate, burst: rule?.burst, concurrency: rule?.concurrency)
+    }
+
+    package func outcome(of _: SetLimit) -> String? {
+        let parts = [("rate", rate), ("burst", burst), ("concurrency", concurrency.map { Double($0) })].compactMap {
+            part, value in value.map { "the \(part) to \(Int(exactly: $0).map { String($0) } ?? String($0))" }
+        }
+        return "Set \(parts.joined(separator: " and "))."
+    }
+}
+
+package struct RemoveLimit: FleetOperation {
+    package static let endpoint = Endpoint(.delete, "/v1/limits/{name}", needs: .grant(.operate))
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package var change: Change? { Change("remove limit", on: name) }
+    package func check(in _: OperationContext) throws { try checkLimit(name) }
+
+    package func run(in context: OperationContext) async throws -> Changed {
+        if try await context.store.removeLimit(name) { return Changed(name: name, outcome: "removed") }
+        throw Problem(.notFound, "there is no limit '\(name)'; to see all: gaia limit list")
+    }
+
+    package func outcome(of _: Changed) -> String? { "The limit was removed." }
+}
+
+/// Stops all use of a name for a while.
+package struct CloseLimit: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let name: String
+        /// Nil if the time is already over.
+        package let until: String?
+    }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/limits/{name}/close", needs: .grant(.operate), members: ["for_ms", "reason"])
+    let name: String
+    let milliseconds: Int64
+    let reason: String?
+
+    private enum CodingKeys: String, CodingKey {
+        case name, reason
+        case milliseconds = "for_ms"
+    }
+
+    package init(_ name: String, for length: Duration, reason: String?) {
+        (self.name, milliseconds, self.reason) = (name, length.milliseconds, reason)
+    }
+
+    package var change: Change? { Change("close limit", on: name) }
+
+    package func check(in _: OperationContext) throws {
+        try checkLimit(name)
+        try checkReason(reason)
+        guard (1...LimitBound.closeMax.milliseconds).contains(milliseconds) else {
+            throw Problem(.unprocessableContent, "'for_ms' must be from 1 to \(LimitBound.closeMax.milliseconds), a day")
+        }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        try await context.store.closeLimits([(name, .milliseconds(milliseconds))], reason: reason ?? "by an operator")
+        let limit = try await context.store.limits().first { ExactText($0.name) == ExactText(name) }
+        return Answer(name: name, until: limit?.closedUntil)
+    }
+
+    package func outcome(of _: Answer) -> String? { "Closed it for \(Duration.milliseconds(milliseconds).text)." }
+}
+
+package struct OpenLimit: FleetOperation {
+    package static let endpoint = Endpoint(.post, "/v1/limits/{name}/open", needs: .grant(.operate))
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package var change: Change? { Change("open limit", on: name) }
+    package func check(in _: OperationContext) throws { try checkLimit(name) }
+
+    package func run(in context: OperationContext) async throws -> Changed {
+        if try await context.store.openLimit(name) { return Changed(name: name, outcome: "opened") }
+        throw Problem(.notFound, "'\(name)' is not closed; to see closed names: gaia limit list")
+    }
+
+    package func outcome(of _: Changed) -> String? { "The limit was opened." }
+}
+
+/// What has happened to a limit or a schedule, in one word.
+package struct Changed: Codable, Sendable {
+    package let name, outcome: String
+}
+
+private func checkLimit(_ name: String) throws {
+    if LimitBound.isName(name) { return }
+    throw Problem.badRequest(
+        "'\(name.prefix(200))' is not a valid name: use 1 to \(LimitBound.nameBytesMax) bytes without spaces, as in "
+            + "api.host.example.org or api.host.*")
+}

@@ -1,0 +1,272 @@
+import FleetConfiguration
+import FleetModel
+import FleetStore
+import FleetWeb
+import Foundation
+import HTTPTypes
+import Hummingbird
+
+/// A schedule, as HTTP and commands show it.
+package struct ScheduleView: Codable, Sendable {
+    package struct Tick: Codable, Sendable {
+        package let tick, reason: String
+        package let job: String?
+    }
+
+    package let name, every, zone, catchUp, overlap, type, state, nextAt: String
+    package let backoff, fault, waitsFor, lastAt: String?
+    /// Nil if the caller cannot read the jobs of the type.
+    package let payload: RawJSON?
+    package let replyTo, correlationID, subject: String?
+    package let deadline: Int64?
+    package let attemptsMax: Int?
+    package let urgent, paused: Bool
+    package let skipped: Int
+    /// Nil in lists.
+    package fileprivate(set) var skippedTicks: [Tick]?
+
+    private enum CodingKeys: String, CodingKey {
+        case name, every, zone, overlap, type, state, backoff, fault, payload, subject, urgent, paused, skipped
+        case catchUp = "catch_up"
+        case nextAt = "next_at"
+        case waitsFor = "waits_for"
+        case lastAt = "last_at"
+        case replyTo = "reply_to"
+        case correlationID = "correlation_id"
+        case deadline = "deadline_ms"
+        case attemptsMax = "max_attempts"
+        case skippedTicks = "skipped_ticks"
+    }
+
+    package init(_ record: CronRecord, in context: OperationContext) {
+        (name, every, zone, type) = (record.name, record.expression, record.zone, record.type)
+        (catchUp, overlap, state, nextAt) = (record.catchUp, record.overlap, record.state, record.nextAt)
+        (deadline, backoff, attemptsMax) = (record.deadline?.milliseconds, record.backoff, record.attemptsMax)
+        (fault, waitsFor, lastAt) = (record.fault, record.waitsFor, record.lastAt)
+        (urgent, paused, skipped) = (record.isUrgent, record.paused, record.skipped)
+        let readable = context.hides(record.type) ? nil : record
+        payload = readable.map { RawJSON(unchecked: $0.payload) }
+        (replyTo, correlationID, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
+    }
+
+    /// What it does and its state, for people. The payload and the times are left to the caller.
+    package var facts: [(String, String)] {
+        let facts: [(String, String?)] = [
+            ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", every), ("zone", zone),
+            ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
+            ("deadline", deadline.map { Backoff.text(.milliseconds($0)) }),
+            ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),
+            ("reply to", replyTo), ("correlation id", correlationID), ("subject", subject),
+        ]
+        return facts.compactMap { name, value in value.map { (name, $0) } }
+    }
+}
+
+/// One page of schedules, sorted by name.
+package struct ListSchedules: FleetOperation {
+    package struct Answer: Codable, Sendable { package let schedules: [ScheduleView] }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/schedules", needs: .grant(.view), members: ["after"], numbers: ["limit"])
+    package static let pageMax = 100
+    let after: String?
+    let limit: Int?
+
+    package init(after: String?) { (self.after, limit) = (after, nil) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let (after, limit) = (after ?? "", limit ?? Self.pageMax)
+        guard !after.utf8.contains(0), after.unicodeScalars.count <= CronSchedule.nameBytesMax else {
+            throw Problem.badRequest(
+                "'after' must be the name of a schedule, with at most \(CronSchedule.nameBytesMax) characters")
+        }
+        guard (1...Self.pageMax).contains(limit) else {
+            throw Problem.badRequest("'limit' must be a whole number from 1 to \(Self.pageMax)")
+        }
+        let records = try await context.store.schedules(after: after, atMost: limit)
+        return Answer(schedules: records.map { ScheduleView($0, in: context) })
+    }
+}
+
+/// An operation on the schedule that its path names.
+private protocol NamesSchedule { var name: String { get } }
+
+extension NamesSchedule {
+    var notFound: Problem { Problem(.notFound, "there is no schedule '\(name)'; to see all: gaia cron list") }
+
+    func checkName() throws {
+        guard (1...CronSchedule.nameBytesMax).contains(name.utf8.count), Job.flaw(inKey: name) == nil else {
+            throw Problem.badRequest("the name must be 1 to \(CronSchedule.nameBytesMax) bytes of printable text")
+        }
+    }
+
+    func record(in context: OperationContext) async throws -> CronRecord {
+        try checkName()
+        guard let record = try await context.store.schedule(named: name) else { throw notFound }
+        return record
+    }
+}
+
+package struct ShowSchedule: FleetOperation, NamesSchedule {
+    package static let endpoint = Endpoint(.get, "/v1/schedules/{name}", needs: .grant(.view))
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package func run(in context: OperationContext) async throws -> ScheduleView {
+        var view = ScheduleView(try await record(in: context), in: context)
+        view.skippedTicks = try await context.store.skippedTicks(of: name).map {
+            ScheduleView.Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description)
+        }
+        return view
+    }
+}
+
+/// Adds or changes a schedule. Over HTTP that is a job with `cron`, so the route for all jobs serves it.
+package struct SetSchedule: FleetOperation, NamesSchedule {
+    /// The members of an `EnqueueResult` that matter here.
+    package struct Answer: Codable, Sendable {
+        package let status: String
+        package let message, nextAt: String?
+
+        private enum CodingKeys: String, CodingKey {
+            case status, message
+            case nextAt = "next_at"
+        }
+    }
+
+    package static let endpoint = Endpoint(.post, "/v1/jobs", needs: .grant(.operate))
+    private let schedule: CronSchedule
+
+    package init(_ schedule: CronSchedule) { self.schedule = schedule }
+
+    package init(from decoder: any Decoder) throws {
+        guard let schedule = CronSchedule(try JobDocument(Array(RawJSON(from: decoder).text.utf8))) else {
+            throw InvalidJobDocument("'cron' is missing")
+        }
+        self.schedule = schedule
+    }
+
+    package func encode(to encoder: any Encoder) throws { try RawJSON(unchecked: document.line).encode(to: encoder) }
+
+    private var document: JobDocument {
+        JobDocument(job: schedule.job, payload: schedule.payload, delay: nil, cron: schedule.cron)
+    }
+
+    var name: String { schedule.job.key }
+    package var change: Change? { Change("set schedule", on: name) }
+
+    package func check(in context: OperationContext) async throws {
+        try checkName()
+        try context.settings.features.require(subsystems: [schedule.job.type.subsystem])
+        if let refusal = try await context.store.knownTypes().refusal(of: schedule.job.type) {
+            throw Problem(.unprocessableContent, "\(refusal)")
+        }
+        let bytesMax = context.settings.shared.payloadBytesMax
+        guard schedule.payload.utf8.count <= bytesMax else {
+            throw Problem(.unprocessableContent, "the payload can have at most \(bytesMax) bytes")
+        }
+        _ = try await context.admit(document)
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let answer = try await context.store.put(schedule)
+        return Answer(status: answer.isChanged ? "scheduled" : "duplicate", message: answer.remark, nextAt: answer.nextAt)
+    }
+
+    package func outcome(of answer: Answer) -> String? { answer.status == "scheduled" ? "The schedule was set." : nil }
+}
+
+/// Creates a job of a schedule now.
+package struct RunSchedule: FleetOperation, NamesSchedule {
+    /// As for an enqueued job.
+    package struct Answer: Codable, Sendable {
+        package let type, key, status: String
+
+        package var job: JobIdentity { JobIdentity(subsystem: String(type.prefix { $0 != "." }), key: key) }
+    }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/schedules/{name}/run", needs: .grant(.operate), members: ["id", "force"])
+    let name: String
+    let id: String?
+    let force: Bool?
+    /// Chosen once, so that repeating the request after a lost connection creates no second job.
+    private let randomID = UUID().uuidString.lowercased()
+
+    private enum CodingKeys: CodingKey { case name, id, force }
+
+    package init(_ name: String, id: String?, force: Bool = false) { (self.name, self.id, self.force) = (name, id, force) }
+
+    package var change: Change? { Change("run schedule", on: name) }
+
+    package func check(in _: OperationContext) throws {
+        try checkName()
+        guard CronRunAnswer.isID(id ?? randomID) else { throw Problem(.unprocessableContent, CronRunAnswer.idRule) }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let type = try await record(in: context).type
+        if let caller = context.caller {
+            try caller.require(Grant("enqueue", type))
+            try context.settings.features.refuseInternal(JobType(validating: type))
+        }
+        guard let run = try await context.store.runSchedule(name, id: id ?? randomID, ignoresOverlap: force == true)
+        else { throw notFound }
+        switch run.outcome {
+        case .scheduled, .duplicate: return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
+        case .conflict:
+            throw Problem(.conflict, code: "key_conflict", "another producer has used the key \(run.job); choose another id")
+        case .overlap:
+            throw Problem(
+                .conflict, code: "overlap",
+                "\(run.job) has not ended, and the schedule allows no overlap; wait for it, cancel it, or force the run")
+        }
+    }
+
+    package func outcome(of answer: Answer) -> String? {
+        answer.status == "scheduled" ? "The job \(answer.job) was created." : nil
+    }
+
+    package func response(_ answer: Answer) throws -> Response {
+        .json(
+            answer.status == "scheduled" ? .accepted : .ok, try Self.json(answer),
+            [.location: "/v1/jobs/\(answer.job.subsystem)/\(answer.key.percentEncoded)"])
+    }
+}
+
+/// Pauses or resumes a schedule.
+package struct PauseSchedule: FleetOperation, NamesSchedule {
+    package static let endpoint = Endpoint(.patch, "/v1/schedules/{name}", needs: .grant(.operate), members: ["paused"])
+    let name: String
+    let paused: Bool
+
+    package init(_ name: String, _ paused: Bool) { (self.name, self.paused) = (name, paused) }
+
+    package var change: Change? { Change(paused ? "pause schedule" : "resume schedule", on: name) }
+    package func check(in _: OperationContext) throws { try checkName() }
+
+    package func run(in context: OperationContext) async throws -> Changed {
+        guard try await context.store.pauseSchedule(name, paused) else { throw notFound }
+        return Changed(name: name, outcome: paused ? "paused" : "resumed")
+    }
+
+    package func outcome(of answer: Changed) -> String? { "The schedule was \(answer.outcome)." }
+}
+
+package struct RemoveSchedule: FleetOperation, NamesSchedule {
+    package static let endpoint = Endpoint(.delete, "/v1/schedules/{name}", needs: .grant(.operate))
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package var change: Change? { Change("remove schedule", on: name) }
+    package func check(in _: OperationContext) throws { try checkName() }
+
+    package func run(in context: OperationContext) async throws -> Changed {
+        guard try await context.store.removeSchedule(name) else { throw notFound }
+        return Changed(name: name, outcome: "removed")
+    }
+
+    package func outcome(of _: Changed) -> String? { "The schedule was removed." }
+}

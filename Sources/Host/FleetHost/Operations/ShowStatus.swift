@@ -1,0 +1,245 @@
+import AMQPClient
+import FleetBroker
+import FleetConfiguration
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// The state of the fleet. The answer is a ``StatusView``, with the members that features add.
+package struct ShowStatus: FleetOperation {
+    package static let endpoint = Endpoint(.get, "/v1/status", needs: .grant(.view), numbers: ["quick"])
+    /// Each opens a connection to the broker, and can read the whole ledger.
+    private static let share = Share("requests for the status", total: 6, perPrincipal: 2, perStranger: 0, setting: "")
+    /// Whether to skip the counts of jobs by state.
+    let quick: Bool?
+
+    package init(quick: Bool) { self.quick = quick }
+
+    package func run(in context: OperationContext) async throws -> RawJSON {
+        let portion = try context.caller.map { try Self.share.take(for: $0) }
+        defer { portion?.giveBack() }
+        let ledger = try await LedgerSnapshot(reading: context.store, context.settings.statusParts())
+        let view = try await StatusView(ledger, in: context, countsJobs: quick != true)
+        var document = RawJSON(unchecked: try PayloadCoding.encode(view))
+        for (name, value) in ledger.reports.flatMap(\.json) {
+            let member = [name: RawJSON(unchecked: try PayloadCoding.encode(value))]
+            document = try document.setting(RawJSON(unchecked: PayloadCoding.encode(member)))
+        }
+        return document
+    }
+}
+
+/// What `gaia status` prints.
+package struct StatusView: Codable {
+    struct Queue: Codable {
+        let name: String
+        /// Nil when the queue does not exist.
+        let messages: Int?
+        let consumers: Int?
+    }
+    struct Jobs: Codable {
+        let subsystem: String
+        let states: [String: Int]
+    }
+    struct Worker: Codable {
+        struct Load: Codable {
+            let busy, slots, waiting: Int
+            /// Problems that the subsystem reports.
+            let notices: [String]
+            /// Resources in use, such as browsers; nil if there is nothing to report.
+            let holdings: String?
+        }
+        let load: [String: Load]
+        let mode: WorkerMode
+        let id: Int64
+        let name, host, state, version: String
+        let processID: Int32
+        let subsystems: [String]
+        let busy, slots: Int
+        let epoch: Int32
+        let leaseMilliseconds: Int64
+        enum CodingKeys: String, CodingKey {
+            case id, name, host, state, version, subsystems, busy, slots, epoch, load, mode
+            case processID = "process_id"
+            case leaseMilliseconds = "lease_ms"
+        }
+    }
+    struct Release: Codable {
+        let release: String?
+        let version: String
+        let workers, types: [String]
+    }
+    struct Leader: Codable {
+        let name: String
+        let term: Int64
+        let since: String
+        let leads: Bool
+    }
+    struct Warning: Codable {
+        let level, text, remedy: String
+    }
+
+    let queues: [Queue]
+    let jobs: [Jobs]
+    let workers: [Worker]
+    let releases: [Release]
+    let leader: Leader?
+    /// Whether the database is a standby, which cannot tell if there is a leader. Then `leader` is nil.
+    let standby: Bool
+    /// Paused types and subsystems, or the whole fleet.
+    let pauses: [String]
+    let scheduled: Int
+    let overdue: Int
+    /// Jobs that wait for other jobs, and how many of them are blocked.
+    let waiting, blocked: Int
+    /// The alarms of `gaia top`, except those that need several samples.
+    let alarms: [Warning]
+    /// What the features have to say, as paragraphs for people.
+    let details: [String]
+
+    /// Whether some jobs are stuck.
+    package var isBad: Bool { alarms.contains { $0.level == Alarm.Level.bad.rawValue } }
+
+    private static func queues(of subsystems: [String], _ session: AMQPSession) async throws -> [Queue] {
+        var queues: [Queue] = []
+        let names =
+            subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] } + [
+                FleetBroker.enqueueQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
+            ]
+        let parked = subsystems.map(FleetBroker.parkedQueue)
+        for name in names + parked {
+            let status = try await session.queueStatus(name)
+            // These have jobs only during a deploy.
+            if parked.contains(name), status?.messages ?? 0 == 0 { continue }
+            queues.append(
+                Queue(name: name, messages: status.map { Int($0.messages) }, consumers: status.map { Int($0.consumers) }))
+        }
+        return queues
+    }
+
+    fileprivate init(_ ledger: LedgerSnapshot, in context: OperationContext, countsJobs: Bool) async throws {
+        let store = context.store
+        let subsystems = try await store.knownTypes().subsystems.union(context.settings.features.subsystems).sorted()
+        let alarm: String?
+        (queues, alarm) = try await AMQPSession.withConnection(try context.amqp()) { session in
+            (try await Self.queues(of: subsystems, session), try await session.alarm())
+        }
+        let counts = countsJobs ? try await store.jobCounts() : []
+        let (leading, state) = (try await store.leader(), try await store.fleetState())
+        releases = try await store.releases().map {
+            Release(release: $0.release, version: $0.version, workers: $0.workers, types: $0.types)
+        }
+        details = ledger.reports.flatMap(\.text).map(\.description)
+        jobs = Dictionary(grouping: counts, by: \.subsystem).sorted { $0.key < $1.key }.map { subsystem, counts in
+            Jobs(
+                subsystem: subsystem,
+                states: Dictionary(counts.map { ($0.state, $0.jobs) }, uniquingKeysWith: { $0 + $1 }))
+        }
+        workers = ledger.workers.map {
+            Worker(
+                load: Dictionary(
+                    uniqueKeysWithValues: $0.load.map {
+                        (
+                            $0.name,
+                            Worker.Load(
+                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: $0.notices,
+                                holdings: $0.holdings)
+                        )
+                    }), mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
+                processID: $0.processID, subsystems: $0.subsystems, busy: $0.busy, slots: $0.slots, epoch: $0.epoch,
+                leaseMilliseconds: $0.leaseMilliseconds)
+        }
+        standby = ledger.overview.isStandby
+        leader = (standby ? nil : leading).map {
+            Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
+        }
+        pauses = ledger.pauses.map { Pauses.text($0.scope) }
+        scheduled = leading?.scheduledJobs ?? 0
+        overdue = leading?.overdue ?? 0
+        (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
+        var snapshot = FleetSnapshot(known: subsystems, startedAt: 0)
+        snapshot.ledger.saw(ledger, at: 0)
+        snapshot.broker.saw(
+            BrokerSnapshot(
+                queues: queues.map { .init(name: $0.name, ready: $0.messages, consumers: $0.consumers) }, alarm: alarm),
+            at: 0)
+        alarms = FleetFrame(snapshot, History(), now: 0, interval: 1).alarms.map {
+            Warning(level: $0.level.rawValue, text: $0.text, remedy: $0.remedy)
+        }
+    }
+
+    /// One row for each release and subsystem. A release lacks the types that only others have.
+    private var releaseRows: [[String]] {
+        func subsystem(_ type: String) -> String { String(type.prefix { $0 != "." }) }
+        func list(_ types: [String]) -> String {
+            types.map { String($0.drop { $0 != "." }.dropFirst()) }.joined(separator: ", ")
+        }
+        let all = Dictionary(grouping: Set(releases.flatMap(\.types)).sorted(), by: subsystem)
+        var rows: [[String]] = []
+        for release in releases {
+            let head: [String] = [release.release ?? "gaia \(release.version)", "\(release.workers.count)"]
+            if release.types.isEmpty { rows.append(head + ["-", "-", "not reported"]) }
+            for (name, types) in Dictionary(grouping: release.types, by: subsystem).sorted(by: { $0.key < $1.key }) {
+                let lacking = all[name, default: []].filter { !types.contains($0) }
+                rows.append(head + [name, lacking.isEmpty ? "-" : list(lacking), list(types)])
+            }
+        }
+        return rows
+    }
+
+    package var text: PrintableText {
+        var parts: [PrintableText] = []
+        parts.append(
+            Terminal.table(
+                ["queue", "messages", "consumers"],
+                queues.map {
+                    [
+                        $0.name, $0.messages.map(Terminal.grouped) ?? "missing",
+                        $0.consumers.map { "\($0)" } ?? "missing",
+                    ]
+                }))
+        let states = JobState.allCases.map(\.rawValue)
+        if !jobs.isEmpty {
+            parts.append(
+                Terminal.table(
+                    ["jobs"] + states,
+                    jobs.map { jobs in [jobs.subsystem] + states.map { Terminal.grouped(jobs.states[$0] ?? 0) } }))
+        }
+        parts.append(
+            Terminal.table(
+                ["worker", "state", "busy", "slots", "serves", "lease ends in", "epoch"],
+                workers.filter { $0.mode == .push }.map { worker in
+                    [
+                        worker.name, worker.state, "\(worker.busy)", "\(worker.slots)",
+                        worker.subsystems.map { name in
+                            worker.load[name].map { "\(name) \($0.busy)/\($0.slots)" } ?? name
+                        }.joined(separator: ", "),
+                        worker.state == "gone" ? "-" : "\(worker.leaseMilliseconds / 1_000) s", "\(worker.epoch)",
+                    ]
+                }))
+        if !releases.isEmpty {
+            parts.append(Terminal.table(["release", "workers", "subsystem", "lacks", "runs"], releaseRows))
+        }
+        parts += details.map { PrintableText(lines: $0) }
+        if let leader, leader.leads {
+            parts.append("leader: \(leader.name), term \(leader.term), since \(leader.since)")
+        } else {
+            parts.append(standby ? "leader: unknown on a standby" : "leader: none")
+        }
+        parts.append("scheduled jobs: \(scheduled), \(overdue) of them due now")
+        if waiting > 0 { parts.append("jobs that wait for other jobs: \(waiting), \(blocked) of them blocked") }
+        let holdings = workers.filter { $0.state != "gone" }.flatMap { worker in
+            worker.load.sorted { $0.key < $1.key }.compactMap { name, load -> PrintableText? in
+                load.holdings.map { "\(worker.name), \(name): \($0)" }
+            }
+        }
+        if !holdings.isEmpty { parts.append(holdings.joined(separator: "\n")) }
+        if !alarms.isEmpty {
+            parts.append(
+                alarms.map { "\($0.text)" + ($0.remedy.isEmpty ? "" : " → \($0.remedy)") }.joined(separator: "\n"))
+        }
+        return parts.joined(separator: "\n\n")
+    }
+}
