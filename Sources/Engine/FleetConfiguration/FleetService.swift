@@ -59,6 +59,15 @@ extension FleetConfiguration {
 }
 
 extension FleetConfiguration {
+    /// For somebody who has set `GAIA_URL`, and expects that to be enough.
+    private static var noteOnHTTP: String {
+        let environment = ProcessInfo.processInfo.environment
+        if environment["GAIA_URL", default: ""].isEmpty { return "" }
+        return environment["GAIA_TOKEN", default: ""].isEmpty
+            ? ". Commands that can work over HTTP need GAIA_TOKEN besides GAIA_URL"
+            : ". This command cannot work over HTTP, so GAIA_URL and GAIA_TOKEN are not enough"
+    }
+
     /// How to connect to the broker.
     ///
     /// - Parameter name: the connection's name in RabbitMQ's management UI.
