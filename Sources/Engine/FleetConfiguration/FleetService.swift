@@ -75,7 +75,8 @@ extension FleetConfiguration {
     package func amqp(_ name: String) throws(ConfigurationError) -> AMQPConfiguration {
         guard let amqpURL else {
             throw ConfigurationError(
-                "no broker is configured: set amqp.url (GAIA_AMQP_URL), or use './gaia up' or './gaia demo', which start one" + Self.noteOnHTTP
+                "no broker is configured: set amqp.url (GAIA_AMQP_URL), or use './gaia up' or './gaia demo', which start one"
+                    + Self.noteOnHTTP
             )
         }
         let password = try amqpPasswordFile.map { file throws(ConfigurationError) in

@@ -40,7 +40,8 @@ package struct FleetTypes: Sendable {
     /// Prints a warning to standard error if types of other services are missing.
     package func warn() {
         if !isComplete, ledgerError == nil, RemoteFleet.ofEnvironment != nil {
-            Terminal.error("gaia: this command cannot work over HTTP, so it knows only the built-in types; set GAIA_DATABASE_URL")
+            Terminal.error(
+                "gaia: this command cannot work over HTTP, so it knows only the built-in types; set GAIA_DATABASE_URL")
         }
         if let ledgerError {
             Terminal.error("gaia: types and subsystems of other services are missing here: \(ledgerError)")

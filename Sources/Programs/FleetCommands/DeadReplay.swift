@@ -68,12 +68,17 @@ extension DeadSession {
                 throw ProcessFailure(
                     .refused, "the payload of a message cannot be changed; publish a new job with gaia enqueue instead")
             }
-            return try await publishAgain(try await found(target), canary: canary, within: limit)
+            let messages = try await found(target)
+            let name = target.name(messages.compactMap(\.message.identity))
+            return try await store.recordCommand(target.verb("replay"), on: name) {
+                try await publishAgain(messages, canary: canary, within: limit)
+            }
         }
         if change.payload != nil, try await jobs(target, before: begin, atMost: 2).count > 1 {
             throw ProcessFailure(.usage, "--payload is for a single job, but '\(target)' has several; use --patch")
         }
         var (wave, total) = (first, 0)
+        try await store.recordCommand(target.verb("replay"), on: target.name(first.map(\.identity))) {
         // A replayed job is no longer discarded, so the next query returns other jobs.
         while !wave.isEmpty {
             let count = try await run(wave, change)
@@ -82,6 +87,7 @@ extension DeadSession {
             total += count
             Progress.shared.show("\(Terminal.grouped(total)) jobs replayed")
             wave = try await jobs(target, before: begin, atMost: ReplayWaves.size(after: wave.count))
+        }
         }
         Progress.shared.clear()
         Terminal.print("\(Terminal.grouped(total)) jobs replayed")

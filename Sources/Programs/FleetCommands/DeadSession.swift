@@ -30,6 +30,10 @@ enum DeadTarget: CustomStringConvertible {
         }
     }
 
+    /// The verb and the target under Activity, as the pages write them.
+    func verb(_ verb: String) -> String { keys.isEmpty ? "\(verb) group" : verb }
+    func name(_ jobs: [JobIdentity]) -> String { keys.isEmpty ? description : jobs.first?.description ?? description }
+
     /// The text as a key and, if it has that form, as `SUBSYSTEM/KEY`.
     var keys: [(key: String, subsystem: String?)] {
         guard case .key(let text) = self else { return [] }
@@ -165,6 +169,7 @@ struct DeadSession: Sendable {
             let others = cancelled.map { ", and cancel \($0) downstream" } ?? ""
             return Terminal.print("this would \(what)\(others); to do it, add --yes")
         }
+        try await store.recordCommand(target.verb("drop"), on: target.name(jobs + ofMessages)) {
         if jobs.isEmpty {
             try await store.noteDeadLetters(.dropped, of: ofMessages)
             for message in messages { try await broker.acknowledge(message.delivery.tag) }
@@ -173,6 +178,7 @@ struct DeadSession: Sendable {
             var count = 0
             for selection in selections(target) where count == 0 { count = try await store.dropDiscarded(selection) }
             Terminal.print("\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
+        }
         }
         if let cancelled { Terminal.print("the dispatcher cancels \(cancelled) downstream") }
     }

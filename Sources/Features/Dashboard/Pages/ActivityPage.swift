@@ -10,7 +10,7 @@ extension DashboardPages {
             title: "Activity", menu: "/activity", refresh: 5,
             content: """
                 <header><h1>Activity</h1></header><section>\(Self.table(Array(found.prefix(Self.rowsMax)), bytesMax: 70_000))
-                <footer><p class='hint'>Actions on these pages are kept for 90 days. Commands and the API are not recorded.</p>
+                <footer><p class='hint'>Changes by pages, commands and the API are kept for 90 days. Jobs that applications enqueue are not listed.</p>
                 \(with: next, { "<a class='button' rel='next' href='\($0)'>Older</a>" })</footer></section>
                 """)
     }

@@ -65,7 +65,8 @@ package struct SetLimit: FleetOperation {
         guard isRate, (1e-6...1e15).contains(burst ?? 1), (0...1_000_000).contains(concurrency ?? 0) else {
             throw Problem(
                 .unprocessableContent,
-                "the rate must be 0.000001 to 10^12, the burst 0.000001 to 10^15, and the concurrency at most 1,000,000")
+                "the rate must be 0.000001 to 10^12, the burst 0.000001 to 10^15, and the concurrency at most 1,000,000"
+            )
         }
     }
 
@@ -129,7 +130,8 @@ package struct CloseLimit: FleetOperation {
         try checkLimit(name)
         try checkReason(reason)
         guard (1...LimitBound.closeMax.milliseconds).contains(milliseconds) else {
-            throw Problem(.unprocessableContent, "'for_ms' must be from 1 to \(LimitBound.closeMax.milliseconds), a day")
+            throw Problem(
+                .unprocessableContent, "'for_ms' must be from 1 to \(LimitBound.closeMax.milliseconds), a day")
         }
     }
 

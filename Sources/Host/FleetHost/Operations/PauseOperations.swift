@@ -33,7 +33,8 @@ package struct Pause: FleetOperation {
         let isKnown = scope == Pauses.fleet || known.subsystems.contains(scope) || known.types.contains(scope)
         if isKnown { return Answer(scope: scope, changed: isNew, warning: nil) }
         let hint = (known.closest(to: scope) ?? known.subsystems.closest(to: scope)).map { "; did you mean \($0)?" }
-        return Answer(scope: scope, changed: isNew, warning: "the fleet has no type or subsystem '\(scope)'\(hint ?? "")")
+        return Answer(
+            scope: scope, changed: isNew, warning: "the fleet has no type or subsystem '\(scope)'\(hint ?? "")")
     }
 
     package func outcome(of answer: Answer) -> String? {
@@ -76,7 +77,8 @@ package struct ListPauses: FleetOperation {
     package init() {}
 
     package func run(in context: OperationContext) async throws -> Answer {
-        Answer(pauses: try await context.store.pauses().map { .init(scope: $0.scope, reason: $0.reason, since: $0.since) })
+        Answer(
+            pauses: try await context.store.pauses().map { .init(scope: $0.scope, reason: $0.reason, since: $0.since) })
     }
 }
 

@@ -171,7 +171,8 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
 
     package func run(in context: OperationContext) async throws -> Answer {
         let answer = try await context.store.put(schedule)
-        return Answer(status: answer.isChanged ? "scheduled" : "duplicate", message: answer.remark, nextAt: answer.nextAt)
+        return Answer(
+            status: answer.isChanged ? "scheduled" : "duplicate", message: answer.remark, nextAt: answer.nextAt)
     }
 
     package func outcome(of answer: Answer) -> String? { answer.status == "scheduled" ? "The schedule was set." : nil }
@@ -196,7 +197,9 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
 
     private enum CodingKeys: CodingKey { case name, id, force }
 
-    package init(_ name: String, id: String?, force: Bool = false) { (self.name, self.id, self.force) = (name, id, force) }
+    package init(_ name: String, id: String?, force: Bool = false) {
+        (self.name, self.id, self.force) = (name, id, force)
+    }
 
     package var change: Change? { Change("run schedule", on: name) }
 
@@ -216,11 +219,13 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
         switch run.outcome {
         case .scheduled, .duplicate: return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
         case .conflict:
-            throw Problem(.conflict, code: "key_conflict", "another producer has used the key \(run.job); choose another id")
+            throw Problem(
+                .conflict, code: "key_conflict", "another producer has used the key \(run.job); choose another id")
         case .overlap:
             throw Problem(
                 .conflict, code: "overlap",
-                "\(run.job) has not ended, and the schedule allows no overlap; wait for it, cancel it, or force the run")
+                "\(run.job) has not ended, and the schedule allows no overlap; wait for it, cancel it, or force the run"
+            )
         }
     }
 

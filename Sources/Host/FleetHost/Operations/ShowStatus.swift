@@ -114,7 +114,8 @@ package struct StatusView: Codable {
             // These have jobs only during a deploy.
             if parked.contains(name), status?.messages ?? 0 == 0 { continue }
             queues.append(
-                Queue(name: name, messages: status.map { Int($0.messages) }, consumers: status.map { Int($0.consumers) }))
+                Queue(
+                    name: name, messages: status.map { Int($0.messages) }, consumers: status.map { Int($0.consumers) }))
         }
         return queues
     }
