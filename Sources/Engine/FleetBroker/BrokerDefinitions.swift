@@ -42,8 +42,9 @@ package struct BrokerDefinitions: Sendable {
             case .worker: "^(amq[.]default|gaia[.](results|events|dead|parked))$"
             case .dispatcher: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
             case .web: "^(amq[.]default|gaia[.](jobs|results|events|dead))$"
-            // Operators republish dead-lettered messages.
-            case .producer, .operator: "^gaia[.](jobs|enqueue)$"
+            case .producer: "^gaia[.](jobs|enqueue)$"
+            // Operators republish dead-lettered messages, and replace those from which they erase a person.
+            case .operator: "^gaia[.](jobs|enqueue|dead)$"
             case .monitor: Self.nothing
             case .admin: Self.everything
             }

@@ -137,7 +137,7 @@ struct RightsTests {
             [
                 .get("gaia.jobs.gaia"), .get("gaia.enqueue"), .purge("gaia.jobs.gaia"), .delete("gaia.dead"),
                 .declare("gaia.jobs.more"), .bind("gaia.dead", "gaia.jobs"),
-            ], ["", "gaia.dead", "gaia.results", "gaia.events"]
+            ], ["", "gaia.results", "gaia.events"]
         ),
         .monitor: (
             [

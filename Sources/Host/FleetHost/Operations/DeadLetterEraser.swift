@@ -1,0 +1,101 @@
+import AMQPClient
+import FleetBroker
+import FleetConfiguration
+import FleetModel
+import FleetStatus
+import FleetStore
+import Logging
+
+/// Removes erased people from the dead-lettered and unroutable messages. The other messages stay unacknowledged, and return to their
+/// queue when the session ends.
+struct DeadLetterEraser {
+    let amqp: AMQPConfiguration
+    let store: FleetStore
+    let logger: Logger
+
+    /// How many messages are in memory at once.
+    private static let batchMax = 32
+
+    func erase(in queue: String) async throws -> [Erasure] {
+        try await AMQPSession.withConnection(amqp) { broker in
+            // Later messages are left out, or a queue that keeps growing would never end.
+            var unread = Int(try await broker.queueStatus(queue)?.messages ?? 0)
+            var (removed, kept) = (0, 0)
+            while unread > 0 {
+                var letters: [DeadLetter] = []
+                while letters.count < min(unread, Self.batchMax), let delivery = try await broker.get(queue) {
+                    letters.append(DeadLetter(delivery))
+                }
+                unread = letters.isEmpty ? 0 : unread - letters.count
+                let counts = try await erase(letters, broker)
+                (removed, kept) = (removed + counts.removed, kept + counts.kept)
+            }
+            // An acknowledgement has no answer. This answer shows that the broker has handled those before it.
+            _ = try await broker.queueStatus(queue)
+            let advice = "messages that are for others too (\(kept)); use 'gaia dead' to replay or drop them"
+            return [Erasure(queue, .removed, "messages, or the person's entries in them", count: removed)]
+                + (kept > 0 ? [Erasure(queue, .stays, advice)] : [])
+        }
+    }
+
+    private func erase(_ letters: [DeadLetter], _ broker: AMQPSession) async throws -> (removed: Int, kept: Int) {
+        let jobs = letters.map(\.jobs)
+        var verdicts = try await store.screen(Array(jobs.joined()))[...]
+        var (removed, kept) = (0, 0)
+        for (letter, jobs) in zip(letters, jobs) {
+            let own = verdicts.prefix(jobs.count)
+            verdicts.removeFirst(jobs.count)
+            guard own.contains(where: \.namesErased) else { continue }
+            if own.allSatisfy({ $0.namesErased && $0.rest == nil }) {
+                try await store.noteDeadLetters(.dropped, of: letter.identity.map { [$0] } ?? [])
+            } else {
+                guard let copy = own.first?.rest.flatMap(letter.copy), try await publish(copy) else {
+                    kept += 1
+                    continue
+                }
+            }
+            try await broker.acknowledge(letter.delivery.tag)
+            removed += 1
+        }
+        return (removed, kept)
+    }
+
+    private func publish(_ message: AMQPMessage) async throws -> Bool {
+        var quiet = logger
+        quiet.logLevel = max(logger.logLevel, .error)
+        let publisher = AMQPPublisher(configuration: amqp, publishTimeout: .seconds(30), logger: quiet)
+        async let running: Void = publisher.run()
+        let outcomes = await publisher.publish([message])
+        await publisher.close()
+        try await running
+        return outcomes == [.confirmed]
+    }
+}
+
+extension DeadLetter {
+    /// The jobs of a request to the dispatcher. Nil if it is the message of a job.
+    private var requested: [JSONValue]? {
+        guard queue == FleetBroker.enqueueQueue || delivery.exchange == FleetBroker.enqueueExchange else { return nil }
+        // A body that is not JSON declares nobody.
+        return (try? JSONValue(delivery.body)).map { $0["jobs"]?.array ?? [$0] } ?? []
+    }
+
+    fileprivate var jobs: [(type: String, subject: String?, payload: String)] {
+        if let requested {
+            return requested.map { ($0["type"]?.string ?? "", $0["subject"]?.string, $0["payload"]?.text() ?? "{}") }
+        }
+        var subject: String?
+        if case .string(let text)? = delivery.properties.headers[JobHeader.subject] { subject = text }
+        return [(type, subject, String(decoding: delivery.body, as: UTF8.self))]
+    }
+
+    /// This dead letter with another payload, and without the explanation, which can quote the old one.
+    fileprivate func copy(payload: String) -> AMQPMessage? {
+        guard requested == nil, var copy = original else { return nil }
+        (copy.exchange, copy.body) = (FleetBroker.deadExchange, Array(payload.utf8))
+        copy.properties.headers[JobHeader.reason] = .string(reason)
+        copy.properties.headers[JobHeader.error] = .string("(erased)")
+        copy.properties.headers[JobHeader.queue] = queue.map { .string($0) }
+        return copy
+    }
+}

@@ -1,0 +1,99 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+@Suite("Erasing a person from the ledger", .timeLimit(.minutes(30)))
+struct ErasingTests {
+    private static func request(_ key: String, for subject: String?, _ payload: String = #"{"secret":1}"#)
+        -> ClaimRequest
+    {
+        let job = Job(type: "test.do.v1", key: key, payload: Array(payload.utf8), subject: subject)
+        return ClaimRequest(job: job, payload: payload, attemptsMax: 5)
+    }
+
+    private static func erase(_ person: String, _ ledger: Ledger) async throws -> Int {
+        #expect(try await ledger.store.beginErasure(of: person, patience: .zero) == 0)
+        let (erased, locked) = try await ledger.store.eraseJobs(of: person, patience: .zero)
+        #expect(locked == 0)
+        return erased
+    }
+
+    @Test("Erased jobs are stopped and fenced, and neither a repeat nor a replay runs them")
+    func states() async throws {
+        try await Ledger.with { ledger in
+            let (store, owner) = (ledger.store, try await ledger.worker())
+            var claims: [String: Ownership] = [:]
+            for key in ["done", "failed", "running", "other"] {
+                let request = Self.request(key, for: key == "other" ? "ben" : "zoe")
+                claims[key] = try await ledger.claim(request, by: owner).ownership
+            }
+            _ = try await ledger.complete("done", #require(claims["done"]), .succeed(#""secret""#))
+            let failure = JobFailure(.permanent, code: "no", message: "secret")
+            _ = try await ledger.complete("failed", #require(claims["failed"]), .discard(failure))
+            let children = #"[{"type": "test.do.v1", "key": "child", "payload": {"secret": 1}}]"#
+            let running = try #require(claims["running"])
+            try await ledger.pool.script(
+                "select gaia.fan_out('test', 'running', \(running.token), null, '\(children)', '[]', null, null, false)")
+
+            #expect(try await Self.erase("zoe", ledger) == 4)
+            #expect(try await Self.erase("zoe", ledger) == 0)
+            #expect(try await store.cancelledJobs(owner).map(\.identity.key) == ["running"])
+            _ = try await ledger.complete("running", running, .succeed(#""secret""#))
+            try await ledger.pool.script("select gaia.replay('test', 'failed')")
+            #expect(try await store.discardedGroups().isEmpty)
+            #expect(try await ledger.scheduledJob("child")?.reason == "answer")
+            #expect(try await ledger.claim(Self.request("late", for: "zoe"), by: owner).word == "ended as cancelled")
+            for key in ["done", "failed", "running", "child", "late"] {
+                let repeated = try await ledger.claim(Self.request(key, for: "zoe"), by: owner)
+                #expect(repeated.result?.state == (key == "done" ? .succeeded : .cancelled), "\(key): \(repeated)")
+                let record = try await ledger.record(key)
+                #expect("\(record)".firstMatch(of: /secret|zoe/) == nil, "\(record)")
+            }
+            #expect(try await ledger.record("other").state == "running")
+
+            #expect(try await store.liftErasure(of: "zoe"))
+            #expect(try await ledger.claim(Self.request("back", for: "zoe"), by: owner).word == "claimed")
+        }
+    }
+
+    @Test("A job for several people goes on without the erased one, and other members are not searched")
+    func shared() async throws {
+        try await Ledger.with { ledger in
+            let owner = try await ledger.worker()
+            let batch = #"{"all":[{"id":177,"x":"\u0000"},{"id":"17","note":"177"}]}"#
+            let rest = #"{"all":[{"id":"17","note":"177"}]}"#
+            try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'id', list => 'all')")
+            _ = try await ledger.store.hold([Self.request("stored", for: nil, batch)])
+            try await ledger.passTime(of: "stored", hours: 1_000_000)
+
+            #expect(try await Self.erase("177", ledger) == 1)
+            for key in ["stored", "late"] {
+                #expect(try await ledger.claim(Self.request(key, for: nil, batch), by: owner).word == "claimed")
+                #expect(try await ledger.record(key).payload == rest)
+            }
+            #expect(try await Self.erase("17", ledger) == 2)
+            #expect(try await ledger.record("late").state == "cancelled")
+        }
+    }
+
+    @Test("What an open transaction has written or locked is reported, and erased by the next run")
+    func openTransaction() async throws {
+        try await Ledger.with { ledger in
+            let store = ledger.store
+            try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'locked', subject => 'zoe')")
+            try await ledger.pool.withConnection { application in
+                try await application.script(
+                    """
+                    begin; select gaia.cancel('test', 'locked');
+                    select gaia.enqueue('test.do.v1', '{}', 'unseen', subject => 'zoe')
+                    """)
+                #expect(try await store.beginErasure(of: "zoe", patience: .zero) == 1)
+                #expect(try await store.eraseJobs(of: "zoe", patience: .zero) == (0, 1))
+                try await application.script("commit")
+            }
+            #expect(try await Self.erase("zoe", ledger) == 2)
+        }
+    }
+}
