@@ -23,7 +23,7 @@ package enum FleetCommands {
         ("Job", [EnqueueCommand.self, JobCommand.self, DeadCommand.self, CronCommand.self, TypesCommand.self]),
         ("Control", [PauseCommand.self, ResumeCommand.self, LimitCommand.self, LockCommand.self]),
         ("Monitoring", [StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self]),
-        ("Access and privacy", [TokenCommand.self]),
+        ("Access and privacy", [TokenCommand.self, ForgetCommand.self]),
         ("Setup", [MigrateCommand.self, TopologyCommand.self, SubsystemCommand.self, SettingsCommand.self]),
     ]
 

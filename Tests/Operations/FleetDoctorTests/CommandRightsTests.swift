@@ -89,6 +89,8 @@ struct CommandRightsTests {
                     }
                 }
             }
+            let erasure = try await bench.run("gaia forget somebody", as: "operator", mayRun: true)
+            #expect(erasure.status.isSuccess, "\(erasure.output)")
             // These commands need two roles at once. The page lists them below the table.
             for command in ["gaia subsystem add shop", "gaia subsystem remove shop"] {
                 let run = try await bench.run(command, as: "admin", ofLedger: "operator", mayRun: true)
