@@ -56,7 +56,7 @@ package final class JobAPI: WebPart {
                     try await self.show($0)
                 },
             ])
-        return [jobs]
+        return [jobs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
                 ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,

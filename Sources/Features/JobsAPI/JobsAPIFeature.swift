@@ -4,6 +4,7 @@ import FleetWeb
 /// Jobs and schedules over HTTP.
 package struct JobsAPIFeature: Feature {
     package let name = "jobs-api"
+    package let grants = [ForgetPerson.grant]
 
     package init() {}
 

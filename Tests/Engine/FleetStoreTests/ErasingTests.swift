@@ -26,7 +26,7 @@ struct ErasingTests {
             let (store, owner) = (ledger.store, try await ledger.worker())
             var claims: [String: Ownership] = [:]
             for key in ["done", "failed", "running", "other"] {
-                let request = Self.request(key, for: key == "other" ? "ben" : "zoe")
+                let request = Self.request(key, for: ["other": "ben", "failed": "user:zoe"][key] ?? "zoe")
                 claims[key] = try await ledger.claim(request, by: owner).ownership
             }
             _ = try await ledger.complete("done", #require(claims["done"]), .succeed(#""secret""#))

@@ -13,7 +13,11 @@ language plpgsql set enable_seqscan = off set jit = off as $$
 begin
     perform pg_advisory_xact_lock_shared(1195460933, 0);
     return array(
-        select id from unnest(ids) id where exists (select from gaia.erased_person where hash = gaia.person_hash(id) offset 0));
+        select id from unnest(ids) id
+        -- The principal user:ID is the same person as ID.
+        where exists (
+            select from gaia.erased_person where hash in (gaia.person_hash(id), gaia.person_hash(substring(id from '^user:(.*)')))
+            offset 0));
 end $$;
 
 -- PostgreSQL cannot look into JSON that has "\u0000" or half of a surrogate pair, so these become replacement characters.
@@ -148,7 +152,7 @@ begin
     select array_agg(subsystem), array_agg(key), array_agg(state) into subsystems, keys, states
     from (
         select subsystem, key, state from gaia.job
-        where subject = id or people @> array[hashtextextended(id, 0)]
+        where subject in (id, 'user:' || id) or people @> array[hashtextextended(id, 0)]
         limit jobs_max
         for no key update skip locked
     ) j;

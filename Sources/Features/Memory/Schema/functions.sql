@@ -97,7 +97,7 @@ begin
             (select string_agg(cfgname, ', ' order by cfgname) from pg_ts_config where pg_ts_config_is_visible(oid))
             using errcode = 'GM422';
     end if;
-    if gaia.erased_among(array[the_user, substring(the_principal from '^user:(.*)')]) <> '{}' then
+    if gaia.erased_among(array[the_user, substring(the_principal from '^user:.*')]) <> '{}' then
         raise exception 'this user is erased; to store memories again: gaia forget ID --lift' using errcode = 'GM409';
     end if;
     loop

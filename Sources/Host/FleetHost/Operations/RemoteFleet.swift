@@ -45,7 +45,7 @@ package struct RemoteFleet: Sendable {
     }
 
     /// - Parameter wait: how long the request waits on purpose.
-    /// - Throws: the server's ``Problem``, with its members `job` and `jobs`.
+    /// - Throws: the server's ``Problem``, with its members `job`, `jobs` and `stores`.
     package func send(_ method: String, _ path: String, body: String? = nil, wait: Duration = .zero) async throws
         -> RawJSON
     {
@@ -72,8 +72,9 @@ package struct RemoteFleet: Sendable {
         }
         let advice = response.status == 401 ? "; check GAIA_TOKEN" : ""
         var problem = Problem(.init(code: response.status), code: json["code"]?.string ?? "", detail + advice)
-        if let job = json["job"] { problem.documents.append(("job", job.text)) }
-        if let jobs = json["jobs"] { problem.documents.append(("jobs", jobs.text)) }
+        for name: StaticString in ["job", "jobs", "stores"] {
+            if let member = json["\(name)"] { problem.documents.append((name, member.text)) }
+        }
         throw problem
     }
 }
