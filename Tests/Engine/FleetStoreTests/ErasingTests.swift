@@ -29,7 +29,7 @@ struct ErasingTests {
                 let request = Self.request(key, for: ["other": "ben", "failed": "user:zoe"][key] ?? "zoe")
                 claims[key] = try await ledger.claim(request, by: owner).ownership
             }
-            _ = try await ledger.complete("done", #require(claims["done"]), .succeed(#""secret""#))
+            _ = try await ledger.complete("done", #require(claims["done"]), .succeed(output: #""secret""#))
             let failure = JobFailure(.permanent, code: "no", message: "secret")
             _ = try await ledger.complete("failed", #require(claims["failed"]), .discard(failure))
             let children = #"[{"type": "test.do.v1", "key": "child", "payload": {"secret": 1}}]"#
@@ -40,7 +40,7 @@ struct ErasingTests {
             #expect(try await Self.erase("zoe", ledger) == 4)
             #expect(try await Self.erase("zoe", ledger) == 0)
             #expect(try await store.cancelledJobs(owner).map(\.identity.key) == ["running"])
-            _ = try await ledger.complete("running", running, .succeed(#""secret""#))
+            _ = try await ledger.complete("running", running, .succeed(output: #""secret""#))
             try await ledger.pool.script("select gaia.replay('test', 'failed')")
             #expect(try await store.discardedGroups().isEmpty)
             #expect(try await ledger.scheduledJob("child")?.reason == "answer")

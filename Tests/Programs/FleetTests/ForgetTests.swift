@@ -59,6 +59,9 @@ struct ForgetTests {
                 #expect(try await fleet.mailbox.reply(key).errorCode == "erased", "\(key)")
             }
             #expect(try await fleet.mailbox.reply("again-done").outcome == "succeeded")
+            try await fleet.mailbox.wait(for: "the results of the leader, and of the message that came back") {
+                $0.results.count { $0.key == "running" } >= 2
+            }
             #expect(recorder.runs.map(\.context.key).sorted() == ["done", "failed", "other", "running"])
             try await eventually("the others to be back") { try await fleet.place.ready(in: "gaia.dead") == deadCount - 1 }
             try await repeatOverHTTP(web)
