@@ -37,9 +37,6 @@ package struct SubsystemFactory: Sendable {
             (self.settings, self.metrics, self.database) = (settings, metrics, database)
         }
 
-        /// The size of a pool of ``newPool()``.
-        package static let connections = 2
-
         /// Connections for the handlers of one subsystem. They are not shared, so its slow statements cannot delay another subsystem.
         package func newPool() -> @Sendable () -> PostgresPool {
             guard let database else {
@@ -153,7 +150,8 @@ private struct HandlerDatabase: Subsystem {
 
     init(_ database: PostgresConfiguration, logger: Logger) {
         var configuration = FleetStore.keyed(database)
-        configuration.poolSize = SubsystemFactory.Context.connections
+        // With three, the pool keeps one free of any single client.
+        configuration.poolSize = 3
         configuration.retriesFirstLogin = true
         configuration.waitsAfterCancellation = false
         // A worker that hangs must not keep its locks.

@@ -28,7 +28,7 @@ final class MemoryAPI: WebPart {
             PostgresPool(configuration: configuration, logger: logger)
         }
         (self.database, self.logger) = (database, logger)
-        store = try settings.memoryStore(metrics: context.metrics, connections: configuration.poolSize) {
+        store = try settings.memoryStore(metrics: context.metrics) {
             database.use()
         }
     }

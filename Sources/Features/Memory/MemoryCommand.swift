@@ -23,7 +23,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var name: String
 
         /// A principal that names only a token stands for the current token with that name.
-        func withMemories(recording change: Change? = nil, _ body: @Sendable (MemoryStore, _ principal: String) async throws -> Void) async throws {
+        func withMemories(recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore, _ principal: String) async throws -> Void) async throws {
             try await settings.withMemories(recording: change) { store in
                 let parts = principal.split(separator: ":")
                 guard parts.count == 2, parts[0] == "token" else { return try await body(store, principal) }
@@ -87,7 +87,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var replaces: Int64?
 
         func run() async throws {
-            try await user.withMemories(recording: Change("add memory", on: "a user")) { store, principal in
+            try await user.withMemories(recording: ("add memory", "a user")) { store, principal in
                 var new = StoreParameters(user: user.name, content: content)
                 (new.type, new.tags, new.source, new.language, new.replaces) = (type, tag, source, language, replaces)
                 let output = try await store.store(new, as: principal)
@@ -169,7 +169,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var id: Int64
 
         func run() async throws {
-            try await user.withMemories(recording: Change("remove memory", on: "\(id)")) { store, principal in
+            try await user.withMemories(recording: ("remove memory", "\(id)")) { store, principal in
                 guard try await store.memory(id, as: principal).user == user.name else {
                     throw MemoryError(.notFound, "memory \(id) belongs to another user; check the id")
                 }
@@ -220,7 +220,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var force = false
 
         func run() async throws {
-            try await settings.withMemories(recording: Change("remove model", on: model)) { store in
+            try await settings.withMemories(recording: ("remove model", model)) { store in
                 try await store.dropModel(model, dimensions: dimensions, isForced: force)
                 Terminal.print("the vectors of \(model) were deleted")
             }
@@ -230,13 +230,13 @@ struct MemoryCommand: AsyncParsableCommand {
 
 extension SettingsOptions {
     /// - Parameter change: the line under Activity. It must not name a person.
-    fileprivate func withMemories(recording change: Change? = nil, _ body: @Sendable (MemoryStore) async throws -> Void) async throws {
+    fileprivate func withMemories(recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore) async throws -> Void) async throws {
         try await report {
             let loaded = try load()
             // Dropping a model can delete millions of rows.
             try await loaded.withStore("gaia memory", connections: 2, statementTimeout: .seconds(3_600)) { ledger in
                 try await ledger.requireSchema([.engine, .memory])
-                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true, connections: 2) { ledger.pool }
+                let store = try loaded.memoryStore(metrics: MetricsRegistry(), isCommand: true) { ledger.pool }
                 guard let change else { return try await store.closing(after: body) }
                 try await ledger.recordCommand(change.verb, on: change.target) { try await store.closing(after: body) }
             }

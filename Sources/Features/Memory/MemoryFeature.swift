@@ -19,7 +19,7 @@ package struct MemoryFeature: Feature {
         SubsystemFactory(name: "memory") {
             MemorySubsystem(
                 try $0.settings.memoryStore(
-                    metrics: $0.metrics, connections: SubsystemFactory.Context.connections, pool: $0.newPool()))
+                    metrics: $0.metrics, pool: $0.newPool()))
         }
     ]
     package let commands: [any ParsableCommand.Type] = [MemoryCommand.self]
@@ -81,8 +81,7 @@ extension Schema {
 
 extension FleetConfiguration {
     package func memoryStore(
-        metrics: any MetricsFactory, isCommand: Bool = false, connections: Int,
-        pool: @escaping @Sendable () -> PostgresPool
+        metrics: any MetricsFactory, isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
     )
         throws -> MemoryStore
     {
@@ -92,7 +91,7 @@ extension FleetConfiguration {
         do {
             return try MemoryStore(
                 memory, api: settings(APISettings.self), metrics: metrics, logger: logger, isCommand: isCommand,
-                connections: connections, pool: pool)
+                pool: pool)
         } catch let error as InvalidSetting {
             throw ConfigurationError(error.description)
         }

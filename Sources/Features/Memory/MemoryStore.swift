@@ -19,8 +19,6 @@ package final class MemoryStore: Sendable {
     /// Nil without models.
     let embedder: Embedder?
     let cache: VectorCache
-    /// Gives each principal at most half of the connections, so that its expensive statements leave some for the others.
-    private let principals: HostGate
     let metrics: any MetricsFactory
     let pool: @Sendable () -> PostgresPool
     private let logger: Logger
@@ -34,17 +32,15 @@ package final class MemoryStore: Sendable {
 
     /// - Parameters:
     ///   - isCommand: an operator's shell can have old settings, so it registers no model. Its reads are no accesses either.
-    ///   - connections: the size of the pool.
     ///   - pool: is called for each statement, so a process that uses no memories needs no connections.
     /// - Throws: ``InvalidSetting``.
     package init(
         _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory, logger: Logger,
-        isCommand: Bool = false, connections: Int = 4, pool: @escaping @Sendable () -> PostgresPool
+        isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
     ) throws {
         (self.settings, self.metrics, self.logger, self.pool) = (settings, metrics, logger, pool)
         (self.isCommand, models) = (isCommand, try settings.models())
         embedder = models.isEmpty ? nil : try Embedder(models, api, metrics: metrics)
-        principals = HostGate(calls: 1_000, callsPerHost: max(1, connections / 2))
         cache = VectorCache(bytesMax: settings.cacheBytes)
     }
 
@@ -127,17 +123,11 @@ package final class MemoryStore: Sendable {
         return Dictionary(uniqueKeysWithValues: try rows.map(Memory.init).map { ($0.id, $0) })
     }
 
-    /// Waits until the principal can use another connection.
-    func withShare<Value>(of principal: String, _ body: () async throws -> Value) async throws -> Value {
-        let slot = try await principals.enter(principal)
-        defer { principals.leave(slot) }
-        return try await body()
-    }
-
+    /// The pool serves principals in turn, and gives none of them all connections.
     func execute(_ statement: PostgresStatement, _ values: [PostgresValue], as principal: String) async throws
         -> PostgresRows
     {
-        try await withShare(of: principal) { try await execute(statement, values) }
+        try await PostgresPool.$client.withValue(principal) { try await execute(statement, values) }
     }
 
     /// Turns the errors of our SQL functions into ``MemoryError``.

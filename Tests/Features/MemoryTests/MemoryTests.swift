@@ -171,7 +171,7 @@ struct MemoryTests {
                             select from pg_locks where not granted and relation = 'gaia.memory_user'::regclass
                             and database = (select oid from pg_database where datname = current_database())
                             """)
-                    try await eventually("two searches to wait") { try await session.execute(waiters).count == 2 }
+                    try await eventually("three searches to wait") { try await session.execute(waiters).count == 3 }
                     let rating = #"{"app": "maths", "class": "7b", "learner": "u17", "lesson": "fractions", "rating": 2}"#
                     try await fleet.enqueue([Job(type: "usability.rate.v1", key: "other", payload: Array(rating.utf8))])
                     #expect(try await fleet.mailbox.result(of: "other").outcome == "succeeded")

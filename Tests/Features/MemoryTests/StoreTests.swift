@@ -55,16 +55,20 @@ struct MemoryStoreTests {
     func slowPrincipal() async throws {
         try await Memories.use { memories in
             try await memories.add("cat")
+            try await memories.pool.script(
+                """
+                create table gate ();
+                create function hold() returns trigger language plpgsql
+                as 'begin while not exists (select from gate) loop perform pg_sleep(0.05); end loop; return new; end';
+                create trigger hold before update on gaia.memory_user for each row when (new.name = 'ada') execute function hold();
+                """)
             try await withThrowingTaskGroup(of: Void.self) { group in
-                try await memories.pool.withConnection { session in
-                    try await session.script("begin; select from gaia.memory_user for update")
-                    for number in 0..<20 { group.addTask { try await memories.add("note \(number)") } }
-                    let waiting =
-                        "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
-                    try await eventually("its statements to wait") { try await memories.column(waiting) == [2] }
-                    #expect(try await memories.store.store(.init(user: "bo", content: "dog"), as: "user:bo").created)
-                    try await session.script("rollback")
-                }
+                for number in 0..<20 { group.addTask { try await memories.add("note \(number)") } }
+                let waiting =
+                    "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+                try await eventually("its statements to wait") { try await memories.column(waiting) == [2] }
+                #expect(try await memories.store.store(.init(user: "bo", content: "dog"), as: "user:bo").created)
+                try await memories.pool.script("insert into gate default values")
                 try await group.waitForAll()
             }
         }
