@@ -23,7 +23,10 @@ struct MemoryCommand: AsyncParsableCommand {
         var name: String
 
         /// A principal that names only a token stands for the current token with that name.
-        func withMemories(recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore, _ principal: String) async throws -> Void) async throws {
+        func withMemories(
+            recording change: (verb: String, target: String)? = nil,
+            _ body: @Sendable (MemoryStore, _ principal: String) async throws -> Void
+        ) async throws {
             try await settings.withMemories(recording: change) { store in
                 let parts = principal.split(separator: ":")
                 guard parts.count == 2, parts[0] == "token" else { return try await body(store, principal) }
@@ -230,7 +233,9 @@ struct MemoryCommand: AsyncParsableCommand {
 
 extension SettingsOptions {
     /// - Parameter change: the line under Activity. It must not name a person.
-    fileprivate func withMemories(recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore) async throws -> Void) async throws {
+    fileprivate func withMemories(
+        recording change: (verb: String, target: String)? = nil, _ body: @Sendable (MemoryStore) async throws -> Void
+    ) async throws {
         try await report {
             let loaded = try load()
             // Dropping a model can delete millions of rows.

@@ -132,7 +132,9 @@ extension MemoryStore {
         async let textRanks = usesText ? byText(search, scope, count, as: principal) : []
         let vectorRanks =
             if let query {
-                try await PostgresPool.$client.withValue(principal) { try await byVector(query.vector, query.model, scope, count) }
+                try await PostgresPool.$client.withValue(principal) {
+                    try await byVector(query.vector, query.model, scope, count)
+                }
             } else { [Int64]() }
         return (output, Array(Self.fuse([try await textRanks, vectorRanks]).prefix(limit)), scope.owner)
     }
