@@ -32,7 +32,8 @@ extension PageContext {
         if let question = action.question, fields["confirmed"] == nil {
             return confirmation(verb, action.target, question, back: back).response(site, for: user)
         }
-        let id = try await store.beginAction(verb, on: action.target, by: user.name)
+        // `gaia forget` finds a user by the principal.
+        let id = try await store.beginAction(verb, on: action.target, by: user.user == nil ? user.name : user.principal)
         let outcome: String?
         do { outcome = try await action.perform() } catch  where error is PageError || DatabaseFault.isData(error) {
             try await store.endAction(id, outcome: "Refused.")

@@ -9,7 +9,7 @@ extension DashboardPages {
         return WebPage(
             title: "Activity", menu: "/activity", refresh: 5,
             content: """
-                <header><h1>Activity</h1></header><section>\(Self.table(Array(found.prefix(Self.rowsMax)), bytesMax: 70_000))
+                <header><h1>Activity</h1></header><section>\(table(Array(found.prefix(Self.rowsMax)), bytesMax: 70_000))
                 <footer><p class='hint'>Changes by pages, commands and the API are kept for 90 days. Jobs that applications enqueue are not listed.</p>
                 \(with: next, { "<a class='button' rel='next' href='\($0)'>Older</a>" })</footer></section>
                 """)
@@ -17,10 +17,11 @@ extension DashboardPages {
 
     /// The actions on one job or group, for its page.
     func activity(_ actions: [OperatorAction]) -> HTML {
-        actions.isEmpty ? "" : .section("Activity", Self.table(actions, bytesMax: 5_000))
+        actions.isEmpty ? "" : .section("Activity", table(actions, bytesMax: 5_000))
     }
 
-    private static func table(_ actions: [OperatorAction], bytesMax: Int) -> HTML {
+    /// Only operators see which user it was, because that is the subject of the job.
+    private func table(_ actions: [OperatorAction], bytesMax: Int) -> HTML {
         .table(
             ["Action", "Target", "Outcome", "By", "#When"], actions, empty: "Nobody has changed anything here.",
             bytesMax: bytesMax
@@ -28,7 +29,7 @@ extension DashboardPages {
             [
                 "<b>\($0.verb, max: 40)</b>", "\($0.target, max: 260)",
                 "\($0.outcome ?? "Not known: it may have happened.", max: 300)",
-                "\($0.actor, max: 100)", .time($0.at),
+                !isOperator && $0.actor.hasPrefix("user:") ? "a user" : "\($0.actor, max: 100)", .time($0.at),
             ]
         }
     }
