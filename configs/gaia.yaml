@@ -58,6 +58,10 @@ admin:
   # token: a-long-random-text
   # A file that contains the token.
   # token_file: /run/secrets/gaia-admin-token
+  # A second token that is valid too, while you change the first.
+  # previous_token: the-token-that-was-used-until-now
+  # A file that contains the second token.
+  # previous_token_file: /run/secrets/gaia-admin-previous
 
 log:
   # The lowest level that is logged. Logs go to standard error.
@@ -109,10 +113,6 @@ http:
   # The address to listen on. Without it gaia web uses 127.0.0.1:8080, and gaia up a free port. To serve other machines, use a
   # proxy with TLS.
   # listen: 127.0.0.1:8080
-  # The bearer token for clients, at least 16 characters. It is safer in GAIA_HTTP_TOKEN or http.token_file.
-  # token: a-long-random-text
-  # A file that contains the token.
-  # token_file: /run/secrets/gaia-http-token
   # The maximum number of open connections. WebSockets and event streams can use three quarters of them.
   connections: 4000
   # The maximum number of requests that wait for a result, and of claims that wait for a job.
@@ -121,6 +121,27 @@ http:
   wait_ms: 60000
   # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.
   body_bytes: 4194304
+
+# Tokens that your application signs for its users (docs/tokens.md).
+jwt:
+  # The secret for HS256, at least 32 characters. It is safer in GAIA_JWT_SECRET or jwt.secret_file.
+  # secret: a-random-text-of-32-characters-or-more
+  # A file that contains the secret.
+  # secret_file: /run/secrets/gaia-jwt
+  # A second secret that is valid too, while you change the first.
+  # previous_secret: the-random-text-that-was-used-until-now
+  # A file that contains the second secret.
+  # previous_secret_file: /run/secrets/gaia-jwt-previous
+  # Where your identity provider publishes its keys for RS256 and ES256.
+  # jwks_url: https://login.example.org/jwks.json
+  # How often those keys are read again.
+  jwks_refresh_s: 300
+  # What the claim aud must contain.
+  audience: gaia
+  # What the claim iss must be.
+  # issuer: https://login.example.org
+  # Requests a second for each user; 0 for no limit.
+  user_rate: 100
 
 # The pages that gaia web serves.
 pages:

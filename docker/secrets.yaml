@@ -23,4 +23,4 @@ secrets:
   database-replicator: {file: "${GAIA_SECRETS:-./secrets}/database-replicator"}
   admin-token: {file: "${GAIA_SECRETS:-./secrets}/admin-token"}
   grafana-admin: {file: "${GAIA_SECRETS:-./secrets}/grafana-admin"}
-  http-token: {file: "${GAIA_SECRETS:-./secrets}/http-token"}
+  jwt-secret: {file: "${GAIA_SECRETS:-./secrets}/jwt-secret"}

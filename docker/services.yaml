@@ -74,12 +74,12 @@ services:
       GAIA_ADMIN_LISTEN: 0.0.0.0:9464
       GAIA_ADMIN_TOKEN_FILE: /run/secrets/admin-token
       GAIA_HTTP_LISTEN: 0.0.0.0:8080
-      GAIA_HTTP_TOKEN_FILE: /run/secrets/http-token
+      GAIA_JWT_SECRET_FILE: /run/secrets/jwt-secret
     secrets:
       - admin-token
       - {source: amqp-web, target: amqp-password}
       - {source: database-web, target: database-password}
-      - http-token
+      - jwt-secret
     restart: unless-stopped
     stop_grace_period: 40s
     deploy:
@@ -95,11 +95,11 @@ services:
       GAIA_GATEWAY_LISTEN: 0.0.0.0:8000
       GAIA_GATEWAY_STATS_LISTEN: 0.0.0.0:8404
       GAIA_GATEWAY_STATS_URL: http://localhost:${GATEWAY_STATS_PORT:-8404}/
-      GAIA_HTTP_TOKEN_FILE: /run/secrets/http-token
+      GAIA_JWT_SECRET_FILE: /run/secrets/jwt-secret
     secrets:
       - admin-token
       - {source: database-web, target: database-password}
-      - http-token
+      - jwt-secret
     # HAProxy logs each request, and by default Docker keeps all lines.
     logging:
       driver: json-file

@@ -4,7 +4,7 @@
 # also contains the CA's key and the superuser's password. In bash:
 #   kubectl create namespace gaia
 #   cd docker/secrets
-#   kubectl --namespace gaia create secret generic gaia-secrets --from-file={ca.pem,admin-token,http-token} \
+#   kubectl --namespace gaia create secret generic gaia-secrets --from-file={ca.pem,admin-token,jwt-secret} \
 #     --from-file=amqp-{admin,dispatcher,web,worker} --from-file=database-{owner,dispatcher,web,worker}
 apiVersion: v1
 kind: ConfigMap
@@ -162,8 +162,8 @@ spec:
               value: /etc/gaia/secrets/database-web
             - name: GAIA_HTTP_LISTEN
               value: 0.0.0.0:8080
-            - name: GAIA_HTTP_TOKEN_FILE
-              value: /etc/gaia/secrets/http-token
+            - name: GAIA_JWT_SECRET_FILE
+              value: /etc/gaia/secrets/jwt-secret
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 9464}
@@ -201,7 +201,7 @@ spec:
               - {key: amqp-web, path: amqp-web}
               - {key: database-web, path: database-web}
               - {key: admin-token, path: admin-token}
-              - {key: http-token, path: http-token}
+              - {key: jwt-secret, path: jwt-secret}
         - name: tmp
           emptyDir: {medium: Memory, sizeLimit: 64Mi}
 ---

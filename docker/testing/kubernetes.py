@@ -10,7 +10,7 @@ from .system import DIRECTORY, Failure, System, background, free_port, say, wait
 CONFIGS = DIRECTORY.parent / "configs"
 # The secrets that the comment in fleet.yaml lists.
 FLEET_SECRETS = [
-    "ca.pem", "admin-token", "http-token", "amqp-admin", "amqp-dispatcher", "amqp-web", "amqp-worker", "database-owner",
+    "ca.pem", "admin-token", "jwt-secret", "amqp-admin", "amqp-dispatcher", "amqp-web", "amqp-worker", "database-owner",
     "database-dispatcher", "database-web", "database-worker"]
 SERVER_FILES = {
     "rabbitmq": [

@@ -52,7 +52,8 @@ class Gateway:
 
 
 def check_live_events(system: Compose) -> None:
-    url, token = system.url("web", 8080) + "/v1/events?topic=broadcast", system.secret("http-token")
+    url = system.url("web", 8080) + "/v1/events?topic=broadcast"
+    token = system.inside("web", "gaia", "token", "sign", "test", "--grant", "topic:#", "--grant", "publish:#").strip()
     text, deadline = uuid.uuid4().hex, time.monotonic() + TIMEOUT_SECONDS
     with expect(200, request(url, token)) as stream:
         # Heartbeats keep the lines coming.

@@ -145,13 +145,14 @@ package struct ChaosRun: Sendable {
 
     // MARK: The fleet
 
-    /// Declares the pull subsystems, and returns the secret of a token for them.
+    /// Declares the pull subsystems, and returns the secret of a token for them and for live events.
     private func preparePull(_ store: FleetStore) async throws -> String {
         for subsystem in ChaosSession.subsystems {
             try await store.serveByPull(subsystem, attemptsMax: 20, claimLimit: ChaosOptions.claimLimit)
         }
         let secret = AccessSecret.random()
-        _ = try await store.addToken("sessions", secret: secret, grants: ChaosSession.subsystems.map { Grant("work", $0) })
+        let grants = ChaosSession.subsystems.map { Grant("work", $0) } + [Grant("topic", "#")]
+        try await store.addToken("chaos", secret: secret, grants: grants)
         return secret
     }
 

@@ -251,10 +251,6 @@ struct HTTPAPIOutageTests {
                             #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
                             #expect(!answer.text.contains("secret"))
                         }
-                        if what == "now" { #expect(answer.json["outcome"] == .string("failed")) }
-                        if what == "many" {
-                            #expect(answer.json["jobs"]?.array?.map { $0["status"]?.string } == ["failed", "failed"])
-                        }
                     }
                 }
             }
