@@ -15,7 +15,8 @@ package struct UsabilityFeature: Feature {
     package let settings: [any SettingGroup.Type] = [UsabilitySettings.self]
     package let subsystems = [
         SubsystemFactory(name: "usability") {
-            UsabilitySubsystem(try $0.settings.settings(UsabilitySettings.self), metrics: $0.metrics, pool: $0.newPool())
+            UsabilitySubsystem(
+                try $0.settings.settings(UsabilitySettings.self), metrics: $0.metrics, pool: $0.newPool())
         }
     ]
     package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]
@@ -50,7 +51,8 @@ package struct UsabilityFeature: Feature {
         for (classID, learner) in try Self.members(in: job) {
             guard learner.utf8.elementsEqual(user.utf8) else {
                 throw Problem(
-                    .forbidden, code: "other_user", "a user can send only her own data; set 'learner' to the claim 'sub'")
+                    .forbidden, code: "other_user",
+                    "a user can send only her own data; set 'learner' to the claim 'sub'")
             }
             try caller.require(Grant("learner", classID))
         }

@@ -35,7 +35,8 @@ struct ErasingTests {
             let children = #"[{"type": "test.do.v1", "key": "child", "payload": {"secret": 1}}]"#
             let running = try #require(claims["running"])
             try await ledger.pool.script(
-                "select gaia.fan_out('test', 'running', \(running.token), null, '\(children)', '[]', null, null, false)")
+                "select gaia.fan_out('test', 'running', \(running.token), null, '\(children)', '[]', null, null, false)"
+            )
 
             #expect(try await Self.erase("zoe", ledger) == 4)
             #expect(try await Self.erase("zoe", ledger) == 0)

@@ -63,7 +63,9 @@ struct ForgetTests {
                 $0.results.count { $0.key == "running" } >= 2
             }
             #expect(recorder.runs.map(\.context.key).sorted() == ["done", "failed", "other", "running"])
-            try await eventually("the others to be back") { try await fleet.place.ready(in: "gaia.dead") == deadCount - 1 }
+            try await eventually("the others to be back") {
+                try await fleet.place.ready(in: "gaia.dead") == deadCount - 1
+            }
             try await repeatOverHTTP(web)
 
             try await checkDatabase(fleet)
@@ -97,7 +99,8 @@ struct ForgetTests {
         return run.output
     }
 
-    private func job(_ key: String, isHers: Bool = true, number: Int? = nil, correlationID: String? = nil) throws -> Job {
+    private func job(_ key: String, isHers: Bool = true, number: Int? = nil, correlationID: String? = nil) throws -> Job
+    {
         try Job(
             Work(isHers ? Self.name : "Benedikt", number: number), key: key, replyTo: "reply",
             correlationID: correlationID, subject: isHers ? Self.person : "ben")
@@ -107,7 +110,9 @@ struct ForgetTests {
         try await fleet.enqueue([
             job("done"), job("failed"), job("running"), job("other", isHers: false), job("invalid", number: -1),
             job("other-invalid", isHers: false, number: -1),
-            Job(type: NoopParameters.type, key: "queued", payload: Array("{}".utf8), replyTo: "reply", subject: Self.person),
+            Job(
+                type: NoopParameters.type, key: "queued", payload: Array("{}".utf8), replyTo: "reply",
+                subject: Self.person),
         ])
         for key in ["done", "failed", "other"] { try await fleet.mailbox.reply(key) }
         try await fleet.store.pool.script(
@@ -135,7 +140,8 @@ struct ForgetTests {
         #expect(try await fleet.mailbox.reply("events").output?["stored"]?.int == 2)
         #expect(try await count("usability.alert", fleet) == 2)
         try await fleet.store.pool.script(
-            "select gaia.enqueue_known('usability.record.v1', '\(batch)', 'later', '1 day'), usability.take_snapshots()")
+            "select gaia.enqueue_known('usability.record.v1', '\(batch)', 'later', '1 day'), usability.take_snapshots()"
+        )
     }
 
     private func addMemories(_ fleet: TestFleet) async throws {
@@ -182,7 +188,8 @@ struct ForgetTests {
 
     private func checkStream(_ fleet: TestFleet) async throws {
         try await fleet.publish([.event("end", [], correlationID: nil)])
-        let stream = AMQPSubscription(queue: "gaia.live", prefetch: 100, arguments: ["x-stream-offset": .string("first")])
+        let stream = AMQPSubscription(
+            queue: "gaia.live", prefetch: 100, arguments: ["x-stream-offset": .string("first")])
         let consumer = AMQPConsumer(configuration: fleet.place.amqp, subscriptions: [stream], logger: testLogger)
         async let _ = consumer.run()
         var text = ""
