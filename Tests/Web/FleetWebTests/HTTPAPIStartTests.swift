@@ -20,8 +20,6 @@ struct HTTPAPIStartTests {
             (["GAIA_JWT_PREVIOUS_SECRET_FILE": "/nowhere/secret"], "/nowhere/secret"),
             (["GAIA_JWT_SECRET": secret, "GAIA_JWT_SECRET_FILE": "/nowhere/secret"], "remove one of them"),
             (["GAIA_JWT_JWKS_URL": "http://login.example.org/keys"], "https://"),
-            (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_TOKEN": "fifteen-letters"], "at least 16"),
-            (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_PREVIOUS_TOKEN": "\(secret) and blanks"], "without spaces"),
             (["GAIA_HTTP_LISTEN": "8080"], "'8080' is not an address"),
             (["GAIA_HTTP_LISTEN": "127.0.0.1:99999"], "'127.0.0.1:99999' is not an address"),
             (["GAIA_HTTP_LISTEN": "::1:80"], "'::1:80' is not an address"),

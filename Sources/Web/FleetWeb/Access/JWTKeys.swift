@@ -113,7 +113,7 @@ package final class JWTKeys: Sendable {
         let request = CurlRequest(url: url, timeout: .seconds(10), maxResponseBytes: Self.documentBytesMax)
         await refresher.run(
             "the keys of jwt.jwks_url", period: settings.jwksRefresh, pause: .zero,
-            retry: min(settings.jwksRefresh, max(settings.jwksPause, .milliseconds(100))), logger: logger
+            retry: min(.seconds(10), max(settings.jwksPause, .milliseconds(100))), logger: logger
         ) {
             let keys = try Self.keys(in: try await curl.perform(request))
             if keys.isEmpty { logger.warning("jwt.jwks_url has no key for RS256 (2048 bits or more) or ES256") }
