@@ -121,16 +121,31 @@ extension Worker {
     /// get the result. Otherwise it would stay queued forever.
     func refuse(_ refusal: RejectedDelivery) async throws -> Publication {
         if let ended = try await end(refusal) { return ended }
-        let (delivery, rejection) = (refusal.delivery, refusal.rejection)
-        if rejection.reason != .conflict, let job = DeadLetter(delivery).identity {
-            try await store.noteDeadLetters(.added, of: [job])
+        var (delivery, rejection) = (refusal.delivery, refusal.rejection)
+        let letter = DeadLetter(delivery)
+        var isDropped = false
+        // A message that was in its queue during an erasure must not bring the person back.
+        if letter.identity != nil,
+            let verdict = try await store.screen([
+                (letter.type, delivery.subject, String(decoding: delivery.body, as: UTF8.self))
+            ]).first, verdict.namesErased
+        {
+            (delivery.body, isDropped) = (Array((verdict.rest ?? "").utf8), verdict.rest == nil)
+            rejection = Rejection(rejection.reason, "it names an erased person, so the details are left out")
+        }
+        if rejection.reason != .conflict, let job = letter.identity {
+            try await store.noteDeadLetters(isDropped ? .dropped : .added, of: [job])
         }
         counters.count { $0.rejected += 1 }
         let name = delivery.properties.messageID ?? "without message_id"
         logger.notice(
-            "dead-lettered (\(rejection.reason.rawValue)): message \(name) from \(delivery.queue): \(rejection)")
+            "\(isDropped ? "dropped" : "dead-lettered") (\(rejection.reason.rawValue)): message \(name) from \(delivery.queue): \(rejection)"
+        )
         tracing?.refused(delivery, rejection)
-        return Publication(refusal, worker: configuration.name, frameMax: publisher.frameMax)
+        var publication = Publication(
+            RejectedDelivery(delivery, rejection), worker: configuration.name, frameMax: publisher.frameMax)
+        if isDropped { (publication.required, publication.isFlawed) = ([], false) }
+        return publication
     }
 
     /// - Returns: nil if the message must go to `gaia.dead`.

@@ -55,6 +55,8 @@ struct ForgetTests {
             // One job was only in its queue, and two are sent again.
             try await fleet.addWorker([NoopParameters.definition])
             for key in ["done", "waiting"] { try await fleet.enqueue([job(key, correlationID: "again-\(key)")]) }
+            try await fleet.enqueue([job("late-invalid", number: -1)])
+            #expect(try await fleet.mailbox.reply("late-invalid").outcome == "rejected")
             for key in ["queued", "running", "again-waiting"] {
                 #expect(try await fleet.mailbox.reply(key).errorCode == "erased", "\(key)")
             }
@@ -76,7 +78,7 @@ struct ForgetTests {
             }
             if Self.has("live") { try await checkStream(fleet) }
             for process in logs { #expect(Self.traces(in: process.capturedOutput) == []) }
-            for queue in ["gaia.jobs.test", "gaia.jobs.gaia"] { #expect(try await fleet.leftover(in: queue) == 0) }
+            for queue in ["gaia.jobs.test", "gaia.jobs.gaia", "gaia.dead"] { #expect(try await fleet.leftover(in: queue) == 0) }
         }
     }
 

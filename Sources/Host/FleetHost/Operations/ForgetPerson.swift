@@ -84,7 +84,7 @@ package struct ForgetPerson: FleetOperation {
     private static let leftovers = [
         Erasure(
             "queues", .expires,
-            "jobs that still wait in the broker, when a worker gets them. An invalid one goes to gaia.dead: then repeat this"
+            "jobs that still wait in the broker, when a worker gets them. If the broker itself dead-letters one, repeat this"
         ),
         Erasure(
             "ledger", .expires,
