@@ -115,8 +115,8 @@ http:
   # listen: 127.0.0.1:8080
   # The maximum number of open connections. WebSockets and event streams can use three quarters of them.
   connections: 4000
-  # The maximum number of requests that wait for a result, and of claims that wait for a job.
-  waits: 1000
+  # The maximum number of requests that wait, such as for a result or a job. One token can have half of them.
+  waits: 2000
   # The longest time that a request can wait for a job.
   wait_ms: 60000
   # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.

@@ -199,7 +199,7 @@ package final class JobAPI: WebPart {
     package func waiting(
         for identity: JobIdentity, _ call: HTTPCall, _ body: (WaitRegistry.Wait) async throws -> Response
     ) async throws -> Response {
-        let wait = try waits.begin(identity)
+        let wait = try waits.begin(identity, on: call.channel)
         call.disconnect.whenHappened { wait.finish() }
         let result: Result<Response, any Error>
         do { result = .success(try await body(wait)) } catch { result = .failure(error) }
@@ -235,7 +235,7 @@ package final class JobAPI: WebPart {
     ) async throws -> WaitRegistry.Refusal? {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask {
-                try await Task.sleep(for: limit)
+                try await wait.channel.sleep(for: limit)
                 wait.finish()
             }
             defer { group.cancelAll() }

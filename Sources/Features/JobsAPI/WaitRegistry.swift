@@ -2,6 +2,7 @@ import AMQPClient
 import FleetModel
 import FleetWeb
 import FoundationEssentials
+import NIOCore
 import Synchronization
 
 /// The HTTP requests of this process that wait for a job to end, and the signals that wake them.
@@ -28,6 +29,8 @@ package final class WaitRegistry: Sendable {
         let identity: JobIdentity
         /// Unique for each request. So two requests that wait for the same job have separate rows in the ledger.
         let correlationID: String
+        /// The connection of the request.
+        let channel: any Channel
         let wakes: AsyncStream<Wake>
         fileprivate let continuation: AsyncStream<Wake>.Continuation
 
@@ -47,7 +50,7 @@ package final class WaitRegistry: Sendable {
     /// The maximum number of signals to buffer while a request reads the ledger.
     private static let wakesKept = 8
 
-    func begin(_ identity: JobIdentity) throws(Problem) -> Wait {
+    func begin(_ identity: JobIdentity, on channel: any Channel) throws(Problem) -> Wait {
         let (wakes, continuation) = AsyncStream.makeStream(
             of: Wake.self, bufferingPolicy: .bufferingNewest(Self.wakesKept))
         let result = state.withLock { state -> Result<UInt64, Problem> in
@@ -62,7 +65,8 @@ package final class WaitRegistry: Sendable {
             return .success(state.last)
         }
         return Wait(
-            number: try result.get(), identity: identity, correlationID: UUID().uuidString.lowercased(), wakes: wakes,
+            number: try result.get(), identity: identity, correlationID: UUID().uuidString.lowercased(),
+            channel: channel, wakes: wakes,
             continuation: continuation)
     }
 

@@ -68,6 +68,11 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
         context.fireChannelRead(data)
     }
 
+    func channelReadComplete(context: ChannelHandlerContext) {
+        context.fireChannelReadComplete()
+        if isDiscarding { context.read() }
+    }
+
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
         // Nonsense after a complete request must not take its response away. NIO closes a broken socket by itself.
         if !isDiscarding, phase != .answering { context.fireErrorCaught(error) }
@@ -101,8 +106,11 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
     }
 
     private func endInput(_ context: ChannelHandlerContext) {
-        if !isDiscarding { context.channel.discardInput() }
+        guard !isDiscarding else { return }
         (isLast, isDiscarding) = (true, true)
+        context.channel.discardInput()
+        // Back pressure may have paused reading, and many clients look for the response only when they have sent everything.
+        context.read()
     }
 }
 

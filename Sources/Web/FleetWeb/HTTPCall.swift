@@ -47,7 +47,7 @@ package struct HTTPCall: Sendable {
 
 extension Channel {
     /// Like `Task.sleep`, for time limits that are usually cancelled. A cancelled `Task.sleep` keeps memory until its time is over.
-    func sleep(for time: Duration) async throws {
+    package func sleep(for time: Duration) async throws {
         let (over, continuation) = AsyncStream.makeStream(of: Never.self)
         let timer = eventLoop.scheduleTask(in: .milliseconds(time.milliseconds)) { continuation.finish() }
         defer { timer.cancel() }

@@ -58,6 +58,17 @@ struct ConnectionSchedulerTests {
         #expect(waiters.popFirst() == nil)
     }
 
+    @Test("Clients take turns, however many callers each has")
+    func turns() {
+        var waiters = WaiterQueue<String>(limit: 9)
+        for name in ["a1", "a2", "a3", "a4", "b1", "b2", "c1"] {
+            _ = waiters.append(name, of: String(name.prefix(1)), deadline: start)
+        }
+        #expect((1...4).compactMap { _ in waiters.popFirst() } == ["a1", "b1", "c1", "a2"])
+        #expect((1...2).compactMap { _ in waiters.popFirst(except: "a") } == ["b2"])
+        #expect(waiters.count == 2)
+    }
+
     @Test("Errors that a retry can fix are transient, others are not")
     func transience() {
         func server(_ state: String) -> Bool { PostgresError(kind: .server(sqlState: state), message: "").isTransient }

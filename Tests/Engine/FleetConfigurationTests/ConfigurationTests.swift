@@ -80,7 +80,7 @@ struct ConfigurationTests {
             #expect(api.connectionsPerHost == 256)
             #expect(api.responseBytesMax == 256 << 10)
             #expect(http.listen == nil)
-            #expect((http.connectionsMax, http.waitsMax) == (4_000, 1_000))
+            #expect((http.connectionsMax, http.waitsMax) == (4_000, 2_000))
             #expect(http.waitMax == .seconds(60) && http.bodyBytesMax == 4 << 20)
             #expect(configuration.logLevel == .info)
         }

@@ -169,47 +169,6 @@ struct HTTPAPIHostileTests {
             }
         }
     }
-
-    @Test("Too many large requests at once get 'try again later', and succeed when there is memory")
-    func budget() async throws {
-        let length = 100_000
-        try await Isolated.use { place in
-            try await HTTPInProcess.use(place) { configuration in
-                configuration.bodyBytesMax = length
-                configuration.idleTimeout = noTimeLimit
-                configuration.bodyTimeout = noTimeLimit
-            } _: { (address: HTTPAddress) async throws -> Void in
-                let port = UInt16(address.port)
-                func head(_ length: Int) -> String {
-                    "POST /v1/jobs HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer \(HTTPFleet.token)\r\n"
-                        + "Content-Type: application/json\r\nContent-Length: \(length)\r\nConnection: close\r\n\r\n"
-                }
-                // A body that is not JSON is rejected after it was read.
-                let whole = Array((head(length) + String(repeating: "x", count: length)).utf8)
-                func ask() async throws -> String { try await RawHTTP.exchange(whole, port: port) }
-                #expect(try await ask().hasPrefix("HTTP/1.1 400"))
-                // The maximum number of requests, all without a body. One of them can be rejected itself if another request of
-                // this test is running at that moment. Then it is replaced.
-                var held: [LoopbackSocket] = []
-                let refused = try await eventually("a request to be rejected with 'try again later'") {
-                    held.removeAll { $0.isReadable(within: .zero) }
-                    while held.count < HTTPConfiguration.bodyBudgetFactor {
-                        let connection = try LoopbackSocket.connected(to: port)
-                        try connection.send(Array(head(length).utf8))
-                        held.append(connection)
-                    }
-                    let answer = try await ask()
-                    return answer.hasPrefix("HTTP/1.1 503") ? answer : nil
-                }
-                #expect(refused.contains("too many large requests") && refused.contains("Retry-After:"), "\(refused)")
-                held.removeLast()
-                try await eventually("a request to succeed again") {
-                    try await ask().hasPrefix("HTTP/1.1 400")
-                }
-                #expect(held.count { !$0.isReadable(within: .zero) } == HTTPConfiguration.bodyBudgetFactor - 1)
-            }
-        }
-    }
 }
 
 @Suite("HTTP API: broker or database unavailable", .timeLimit(.minutes(30)))

@@ -52,7 +52,7 @@ struct SessionsBench: Benchmark {
 
     func validate() throws {
         try checkCounts(lessons, rate, rounds, tasks, outage, backlog)
-        // More would exceed the default of http.waits.
+        // More would exceed one token's half of http.waits.
         try check("sessions", [sessions], in: SessionRun.hosts...1_000)
         try check("lease", [lease], in: 3...600)
     }

@@ -13,6 +13,11 @@ final class Refresher: Sendable {
         var failure: (any Error)?
     }
 
+    private struct TooManyWaiters: Error {}
+
+    /// So many gather only while a read hangs. Their clients may have disconnected, so the connections do not bound them.
+    private static let waitersMax = 2_000
+
     private let state = Mutex(State())
     private let wanted = AsyncSignal()
 
@@ -36,6 +41,7 @@ final class Refresher: Sendable {
         let (done, waiter) = AsyncThrowingStream.makeStream(of: Never.self)
         try state.withLock { state in
             if let failure = state.failure { throw failure }
+            guard state.waiters.count + state.served.count < Self.waitersMax else { throw TooManyWaiters() }
             join(&state, waiter)
         }
         for try await _ in done {}
