@@ -94,7 +94,9 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
             promise.futureResult.assumeIsolated().whenSuccess {
                 (self.phase, self.unsent) = (.idle, nil)
                 self.connection?.note(isBusy: false)
-                if self.isLast { context.close(mode: .output, promise: nil) }
+                guard self.isLast else { return }
+                // Not in the middle of NIO's write.
+                context.eventLoop.execute { [channel = context.channel] in channel.close(mode: .output, promise: nil) }
             }
             context.write(data, promise: promise)
         }
