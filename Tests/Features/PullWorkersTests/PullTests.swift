@@ -242,24 +242,6 @@ struct PullTests {
         }
     }
 
-    @Test("Large requests that stall do not block heartbeats")
-    func stalled() async throws {
-        try await PullFleet.use { pull in
-            let worker = try await pull.register("w")
-            let head =
-                "POST /v1/workers HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer \(pull.secret)\r\n"
-                + "Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
-            var sockets: [LoopbackSocket] = []
-            try await eventually("all memory for bodies to be reserved") {
-                sockets.append(try LoopbackSocket.connected(to: pull.web.port))
-                try sockets.last?.send(Array(head.utf8))
-                return try await pull.web.post("{}").status == 503
-            }
-            #expect(try await worker.send("renew").status == 200)
-            for socket in sockets { socket.shutdown() }
-        }
-    }
-
     @Test("An invalid task is rejected with the reason")
     func badTasks() async throws {
         try await PullFleet.use { pull in

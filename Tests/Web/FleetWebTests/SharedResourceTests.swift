@@ -114,15 +114,21 @@ struct SharedResourceTests {
             #expect(begun.answered.isEmpty)
 
             let uploads = try await stall(20, "POST /t/quick", as: "mallory", sent: largest - 1)
-            let forms = try await stall(3, "POST /t/form", as: nil, sent: 40_000)
-            try await eventually("the surplus to be refused") {
-                uploads.answered.count >= 12 && forms.answered.count >= 2
-            }
-            for socket in uploads.answered + forms.answered { #expect(try await socket.answer().status == 429) }
+            try await eventually("the surplus to be refused") { uploads.answered.count >= 12 }
+            for socket in uploads.answered { #expect(try await socket.answer().status == 429) }
             // More than her share in total, so each was given back.
             for _ in 1...9 { #expect(try await server.ask("POST /t/quick", as: "ada", body: largest).status == 200) }
-            #expect(try await server.ask("POST /t/quick", as: "mallory", body: 4_000).status == 200)
-            #expect(try await server.ask("POST /t/form", as: nil, body: 4_000).status == 200)
+
+            // One stranger takes all their bytes. It is replaced if it was refused because of the other request.
+            var forms: [LoopbackSocket] = []
+            try await eventually("the bytes of strangers to be used up") {
+                if forms.answered.count == forms.count {
+                    forms = try await stall(1, "POST /t/form", as: nil, sent: (4 + 64) << 10)
+                }
+                return try await server.ask("POST /t/form", as: nil, body: (4 << 10) + 1).status == 429
+            }
+            // Like a sign-in or a heartbeat.
+            #expect(try await server.ask("POST /t/form", as: nil, body: 4 << 10).status == 200)
             for socket in begun + uploads + forms { socket.shutdown() }
         }
     }
