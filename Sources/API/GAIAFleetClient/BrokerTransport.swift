@@ -157,41 +157,9 @@ package final class BrokerTransport: JobTransport {
     /// Asks the dispatcher to enqueue the jobs, in as many requests as their size needs. Each request has the time limit, and the trace
     /// context of its first job.
     package func request(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
-        let sizes = documents.map(\.line.utf8.count)
-        if documents.count <= EnqueueRequest.jobsMax, sizes.reduce(0, +) <= Self.requestBytes {
-            return try await requestPart(documents, within: limit)
+        try await EnqueueReport.inParts(documents, jobsMax: EnqueueRequest.jobsMax, bytesMax: Self.requestBytes) {
+            try await requestPart($0, within: limit)
         }
-        // The dispatcher sees one part at a time. So upstream jobs go first, and their refusals are passed on here.
-        var dependencies = RequestDependencies(documents)
-        var reports = [EnqueueReport?](repeating: nil, count: documents.count)
-        var open = dependencies.upstreamFirst[...]
-        while !open.isEmpty {
-            var (part, bytes): ([Int], Int) = ([], 0)
-            while let line = open.first, part.count < EnqueueRequest.jobsMax,
-                part.isEmpty || bytes + sizes[line] <= Self.requestBytes
-            {
-                open.removeFirst()
-                guard reports[line] == nil else { continue }
-                part.append(line)
-                bytes += sizes[line]
-            }
-            let jobs = part.map { line in
-                let document = documents[line]
-                guard document.isImmediate, dependencies.isUpstream(line) else { return document }
-                // With a delay, the job goes to the ledger, which reports a conflict.
-                return JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1))
-            }
-            for (line, report) in zip(part, try await requestPart(jobs, within: limit)) {
-                reports[line] = report
-                guard !report.isSafe else { continue }
-                for refusal in dependencies.refuseDependents(of: line) {
-                    reports[refusal.line] = EnqueueReport(
-                        status: report.isFinal ? "invalid" : "failed", message: refusal.message)
-                }
-            }
-        }
-        let cycle = "the job is part of a cycle, or waits for one; remove the cycle from 'after'"
-        return reports.map { $0 ?? EnqueueReport(status: "invalid", message: cycle) }
     }
 
     /// Larger requests are split. This is a quarter of the largest message that RabbitMQ 4 takes by default.
@@ -224,7 +192,7 @@ package final class BrokerTransport: JobTransport {
             let reason = answer["data"]?["message"]?.string ?? "its answer cannot be read"
             return documents.map { _ in EnqueueReport(status: "failed", message: "the dispatcher refused: \(reason)") }
         }
-        return jobs.map { EnqueueReport(status: $0["status"]?.string ?? "unknown", message: $0["message"]?.string) }
+        return jobs.map { EnqueueReport(answer: $0) }
     }
 
     private func awaitQueue(within limit: Duration) async throws {
@@ -237,6 +205,52 @@ package final class BrokerTransport: JobTransport {
 }
 
 extension EnqueueReport {
+    /// Reads what the fleet has answered for one job.
+    package init(answer: RawJSON) {
+        self.init(status: answer["status"]?.string ?? "unknown", message: answer["message"]?.string)
+    }
+
+    /// Sends jobs in as many requests as their size needs.
+    package static func inParts(
+        _ documents: [JobDocument], jobsMax: Int, bytesMax: Int, send: ([JobDocument]) async throws -> [EnqueueReport]
+    ) async throws -> [EnqueueReport] {
+        let sizes = documents.map(\.line.utf8.count)
+        if documents.count <= jobsMax, sizes.reduce(0, +) <= bytesMax {
+            return try await send(documents)
+        }
+        // The fleet sees one part at a time. So upstream jobs go first, and their refusals are passed on here.
+        var dependencies = RequestDependencies(documents)
+        var reports = [EnqueueReport?](repeating: nil, count: documents.count)
+        var open = dependencies.upstreamFirst[...]
+        while !open.isEmpty {
+            var (part, bytes): ([Int], Int) = ([], 0)
+            while let line = open.first, part.count < jobsMax,
+                part.isEmpty || bytes + sizes[line] <= bytesMax
+            {
+                open.removeFirst()
+                guard reports[line] == nil else { continue }
+                part.append(line)
+                bytes += sizes[line]
+            }
+            let jobs = part.map { line in
+                let document = documents[line]
+                guard document.isImmediate, dependencies.isUpstream(line) else { return document }
+                // With a delay, the job goes to the ledger, which reports a conflict.
+                return JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1))
+            }
+            for (line, report) in zip(part, try await send(jobs)) {
+                reports[line] = report
+                guard !report.isSafe else { continue }
+                for refusal in dependencies.refuseDependents(of: line) {
+                    reports[refusal.line] = EnqueueReport(
+                        status: report.isFinal ? "invalid" : "failed", message: refusal.message)
+                }
+            }
+        }
+        let cycle = "the job is part of a cycle, or waits for one; remove the cycle from 'after'"
+        return reports.map { $0 ?? EnqueueReport(status: "invalid", message: cycle) }
+    }
+
     fileprivate init(_ outcome: EnqueueOutcome) {
         switch outcome {
         case .queued: self.init(status: "queued")

@@ -1,4 +1,6 @@
+import FleetConfiguration
 import FleetDoctor
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetWeb
@@ -7,12 +9,13 @@ import Synchronization
 /// What all visitors of the pages about the engine share. It watches the fleet only while somebody looks at them.
 final class Dashboard: Sendable {
     let setup: PageSetup
+    let settings: FleetConfiguration
     let watch: OnDemand<FleetWatch>
     /// Only one request at a time reads dead-lettered messages. A second one would not see them.
     let isReadingMessages = Atomic(false)
 
-    init(_ setup: PageSetup) {
-        self.setup = setup
+    init(_ setup: PageSetup, _ settings: FleetConfiguration) {
+        (self.setup, self.settings) = (setup, settings)
         var servers = DoctorConfiguration(
             amqp: setup.http.amqp, database: setup.http.database, management: setup.management,
             subsystems: setup.subsystems, parts: setup.status)
@@ -87,4 +90,8 @@ final class Dashboard: Sendable {
 struct DashboardPages: PageBuilder {
     let context: PageContext
     let dashboard: Dashboard
+
+    var operations: OperationContext {
+        OperationContext(settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
+    }
 }

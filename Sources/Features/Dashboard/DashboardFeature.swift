@@ -11,7 +11,7 @@ package struct DashboardFeature: Feature {
 
     package func topics(of caller: Caller) -> [String] { caller.has(.view) ? ["job.#"] : [] }
 
-    package func pages(_ setup: PageSetup, settings _: FleetConfiguration) -> PagePart? {
-        Dashboard(setup).part
+    package func pages(_ setup: PageSetup, settings: FleetConfiguration) -> PagePart? {
+        Dashboard(setup, settings).part
     }
 }

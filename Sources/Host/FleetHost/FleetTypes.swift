@@ -9,6 +9,8 @@ package struct FleetTypes: Sendable {
     /// Sorted by name. What workers have registered overrides what this program says about a type.
     package let types: [JobTypeRecord]
     package let known: KnownTypes
+    /// The types of this program.
+    package let definitions: [JobDefinition]
     /// Whether the types in the ledger are included.
     package let isComplete: Bool
     /// Why the configured ledger could not be read.
@@ -18,7 +20,8 @@ package struct FleetTypes: Sendable {
 
     /// - Parameter name: the connection's name in `pg_stat_activity`.
     package init(_ configuration: FleetConfiguration, _ name: String) async throws {
-        let own = try await configuration.features.definitions().map(JobTypeRecord.init)
+        definitions = try await configuration.features.definitions()
+        let own = definitions.map(JobTypeRecord.init)
         var (registered, remembered, ledgerError) = ([JobTypeRecord](), KnownTypes(), LedgerUnavailable?.none)
         if configuration.databaseURL != nil {
             do {

@@ -206,7 +206,7 @@ struct DemoRun: Sendable {
     private func example(_ store: FleetStore, _ subsystem: String) async throws -> PrintableText? {
         for number in 0..<min(jobs, 200) {
             if let record = try await store.job(key(number), subsystem: subsystem).first, record.attempt > 1 {
-                return try JobView(record).text
+                return JobView(record).text
             }
         }
         return nil

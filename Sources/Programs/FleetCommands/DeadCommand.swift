@@ -108,7 +108,11 @@ struct DeadCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
-                try await DeadSession.use(settings.load()) { [target, canary, within] session in
+                let loaded = try settings.load()
+                if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
+                    return try await replay(change, through: remote, loaded)
+                }
+                try await DeadSession.use(loaded) { [target, canary, within] session in
                     try await session.replay(
                         DeadTarget(target), canary: canary, within: within, change: change)
                 }

@@ -209,3 +209,31 @@ extension DeadSession {
         return outcomes.count
     }
 }
+
+extension DeadCommand.Replay {
+    /// Over HTTP, the dispatcher runs the waves of a group. Messages can be reached only through the broker.
+    func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
+        if case .jobs = DeadTarget(target) {
+            guard change.isNone, canary == 1, within == .seconds(60) else {
+                throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
+            }
+            _ = try await loaded.perform(ReplayGroup(target))
+            return Terminal.print("the dispatcher replays \(target) in waves, and stops if a job fails again")
+        }
+        let failed = try await loaded.perform(FindJobs(target, in: nil)).jobs.filter {
+            $0["state"]?.string == JobState.discarded.rawValue
+        }
+        guard let job = try JobCommand.only(failed, target) else {
+            throw ProcessFailure(.notFound, "there is no failed job '\(target)'; messages need database.url and amqp.url")
+        }
+        _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch))
+        if canary > 0 {
+            let state = try await remote.awaitEnd(of: job, until: .now + within)?["state"]?.string
+            guard state == JobState.succeeded.rawValue else {
+                let what = state.map { "failed again (\($0))" } ?? "has not finished within \(Terminal.seconds(within))"
+                throw ProcessFailure(.workFailed, "\(job) \(what); see: gaia job show \(job)")
+            }
+        }
+        Terminal.print("1 job replayed")
+    }
+}

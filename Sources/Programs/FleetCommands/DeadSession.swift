@@ -79,14 +79,6 @@ struct DeadSession: Sendable {
         return found
     }
 
-    /// Dead-lettered and unroutable messages with this key.
-    func deadLetters(_ key: String, _ subsystem: String?) async throws -> [DeadLetter] {
-        let keys = subsystem.map { [(key: key, subsystem: Optional($0))] } ?? DeadTarget.key(key).keys
-        return try await read().messages.map(\.message).filter { message in
-            keys.contains { Self.matches(message, $0) }
-        }
-    }
-
     private static func matches(_ message: DeadLetter, _ name: (key: String, subsystem: String?)) -> Bool {
         guard let key = message.key, ExactText(name.key) == ExactText(key) else { return false }
         return name.subsystem == nil || name.subsystem == message.identity?.subsystem

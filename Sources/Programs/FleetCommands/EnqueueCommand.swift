@@ -2,6 +2,7 @@ import AMQPClient
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import Foundation
@@ -35,15 +36,17 @@ struct EnqueueCommand: AsyncParsableCommand {
     var key: String?
     @Option(name: .long, help: "The payload as JSON, or @FILE; default: {}.")
     var payload: String?
-    @Option(name: .long, help: ArgumentHelp("The delay in milliseconds; needs a running dispatcher.", valueName: "ms"))
-    var delay: Int?
+    @Option(duration: "How long the job waits before it runs; needs a running dispatcher.", in: .zero...JobDocument.delayMax)
+    var delay: Duration?
+    @Option(name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key"))
+    var after: [String] = []
     @OptionGroup(title: "Options of a single job") var options: JobOptions
     @Option(name: .long, help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
     var file: String?
     @Flag(name: .long, help: "Wait for the result and print it; for a single job.")
     var wait = false
-    @Option(name: .long, help: ArgumentHelp("How long to wait for broker, dispatcher or result.", valueName: "seconds"))
-    var timeout: Int = 30
+    @Option(duration: "How long to wait for the fleet or the result.", in: .seconds(1) ... .seconds(86_400))
+    var timeout: Duration = .seconds(30)
     @Flag(name: .long, help: "Print JSON.")
     var json = false
 
@@ -51,15 +54,14 @@ struct EnqueueCommand: AsyncParsableCommand {
         if (type == nil) == (file == nil) {
             throw ValidationError("use either --type for one job, or --file for many")
         }
-        if file != nil, wait || key != nil || payload != nil || delay != nil || !options.isEmpty {
+        if file != nil, wait || key != nil || payload != nil || delay != nil || !after.isEmpty || !options.isEmpty {
             throw ValidationError(
-                "--key, --payload, --delay, --wait and the options of a job are for a single job; in a file, set them per line"
+                "--key, --payload, --delay, --after, --wait and the options of a job are for a single job; in a file, set them per line"
             )
         }
         if wait, options.replyTo != nil || options.correlationId != nil {
             throw ValidationError("--wait receives the result itself; remove it, or --reply-to and --correlation-id")
         }
-        if timeout < 1 || timeout > 86_400 { throw ValidationError("--timeout must be from 1 to 86400 seconds") }
     }
 
     func run() async throws {
@@ -67,10 +69,15 @@ struct EnqueueCommand: AsyncParsableCommand {
             // Validate the job before connecting to anything.
             let single = file == nil ? try document() : nil
             let loaded = try settings.load()
-            let session = try await EnqueueSession.open(loaded, timeout: .seconds(timeout))
-            let outcome = try await session.use { session in
-                if let single { return try await one(single, session) }
-                return try await many(file ?? "-", session)
+            func enqueue(_ sender: any JobSender) async throws -> Bool {
+                if let single { return try await one(single, sender) }
+                return try await many(file ?? "-", sender)
+            }
+            let outcome: Bool
+            if let remote = RemoteFleet.ofEnvironment {
+                outcome = try await enqueue(RemoteSender(fleet: remote, timeout: timeout))
+            } else {
+                outcome = try await EnqueueSession.open(loaded, timeout: timeout).use { try await enqueue($0) }
             }
             if !outcome { throw ExitCode(ProcessFailure.Status.workFailed.rawValue) }
         }
@@ -78,15 +85,14 @@ struct EnqueueCommand: AsyncParsableCommand {
 
     // MARK: One
 
-    private func one(_ document: JobDocument, _ session: EnqueueSession) async throws -> Bool {
+    private func one(_ document: JobDocument, _ sender: any JobSender) async throws -> Bool {
         let job = document.job
         let named = document.with { $0.producer = "gaia enqueue" }
-        let report = try await session.enqueue([named], withResults: wait)[0]
-        guard let pending = report.result else {
-            print(job, report.status, report.message)
+        let (report, body) = wait ? try await sender.sendAndWait(named) : (try await sender.send([named])[0], nil)
+        guard let body else {
+            print(job, report)
             return report.isSafe
         }
-        guard let body = try await pending(session.left) else { throw FleetClientError.timedOut(job.identity) }
         let result = try ResultMessage(body, of: job.identity)
         // Print the output or the error unchanged.
         let detail = result.data["output"]?.text ?? result.data["error"]?.text ?? result.data["message"]?.string ?? ""
@@ -95,19 +101,13 @@ struct EnqueueCommand: AsyncParsableCommand {
         return result.outcome == JobState.succeeded.rawValue
     }
 
-    private func print(_ job: Job, _ status: String, _ message: String?) {
-        if json {
-            var text = JSONWriter()
-            text.beginObject()
-            text.member("key", job.key)
-            text.member("status", status)
-            text.member("type", job.type.name)
-            if let message { text.member("message", message) }
-            text.endObject()
-            Terminal.print(PrintableText(json: text.text))
-        } else {
-            Terminal.print("\(job.identity) \(status)" + (message.map { ": \($0)" } ?? ""))
+    private func print(_ job: Job, _ report: EnqueueReport) {
+        guard json else {
+            return Terminal.print("\(job.identity) \(report.status)" + (report.message.map { ": \($0)" } ?? ""))
         }
+        let status = EnqueueResult.Status(rawValue: report.status) ?? .unknown
+        let line = EnqueueResult(key: job.key, type: job.type.name, status: status, message: report.message)
+        Terminal.print(PrintableText(json: line.document))
     }
 
     private func document() throws -> JobDocument {
@@ -126,7 +126,8 @@ struct EnqueueCommand: AsyncParsableCommand {
         line.member("type", type ?? "")
         line.member("key", key ?? UUID().uuidString.lowercased())
         line.member("payload", json: text)
-        if let delay { line.member("delay_ms", delay) }
+        if let delay { line.member("delay_ms", delay.milliseconds) }
+        if !after.isEmpty { line.member("after", json: JSONValue.array(after.map { .string($0) }).text()) }
         line.endObject()
         let document: JobDocument
         do {
@@ -157,7 +158,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         return jobs
     }
 
-    private func many(_ path: String, _ session: EnqueueSession) async throws -> Bool {
+    private func many(_ path: String, _ sender: any JobSender) async throws -> Bool {
         guard let handle = path == "-" ? FileHandle.standardInput : FileHandle(forReadingAtPath: path) else {
             throw ProcessFailure(.usage, "the file \(path) cannot be read")
         }
@@ -173,8 +174,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         var (invalid, refused): ([InvalidJobDocument], [(job: JobIdentity, isFinal: Bool)]) = ([], [])
         func flush() async throws {
             let start = ContinuousClock.now
-            let outcomes = try await session.withFreshDeadline.enqueue(
-                documents.map(\.document), invalid: invalid, refused: refused)
+            let outcomes = try await documents.map(\.document).sendAccepted(invalid: invalid, refused: refused, sender.send)
             defer { documents = [] }
             for ((number, document), outcome) in zip(documents, outcomes) {
                 counts[outcome.status, default: 0] += 1
@@ -187,7 +187,7 @@ struct EnqueueCommand: AsyncParsableCommand {
                 }
             }
             // Stop here, because each further batch would also wait for the timeout.
-            if !outcomes.contains(where: \.isSafe), ContinuousClock.now - start >= .seconds(timeout) / 2,
+            if !outcomes.contains(where: \.isSafe), ContinuousClock.now - start >= timeout / 2,
                 !documents.isEmpty
             {
                 throw ProcessFailure(

@@ -1,8 +1,10 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetStore
 import GAIAFleetClient
 import Logging
 import Synchronization
@@ -11,22 +13,64 @@ extension FleetClientError: ExitStatusError {
     package var exitStatus: ProcessFailure.Status { .unavailable }
 }
 
-/// A cache of the types that the fleet knows, so that a session does not read them again for each batch.
+/// A cache of what the fleet knows, so that a session does not read it again for each batch.
 private final class SeenTypes: Sendable {
-    let types = Mutex(KnownTypes(types: [NoopParameters.type.name]))
+    let state: Mutex<(types: KnownTypes, check: JobCheck)>
+
+    init(_ features: Features) {
+        var check = features.jobCheck
+        check.add([NoopParameters.definition])
+        state = Mutex((KnownTypes(types: [NoopParameters.type.name]), check))
+    }
 }
 
-/// The connections of one `gaia enqueue`. Unlike a `FleetClient`, it refuses types that the fleet does not know, and all its steps
-/// share one time limit.
-package struct EnqueueSession: Sendable {
+/// How `gaia enqueue` reaches the fleet.
+protocol JobSender: Sendable {
+    /// - Returns: a report for each job, in the same order. A job is refused if it waits for one that is refused.
+    func send(_ documents: [JobDocument]) async throws -> [EnqueueReport]
+    /// - Returns: the message with the job's result, unless the job was refused.
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: [UInt8]?)
+}
+
+extension [JobDocument] {
+    /// Sends the jobs that are not refused, and that wait for none that is.
+    ///
+    /// - Parameters:
+    ///   - refusals: for each job, why it is invalid, or nil. Empty if none is.
+    ///   - invalid: the jobs of the request that could not be read.
+    ///   - refused: jobs of the request that were refused before this call, and whether for good.
+    func sendAccepted(
+        refusals: [String?] = [], invalid: [InvalidJobDocument] = [], refused: [(job: JobIdentity, isFinal: Bool)] = [],
+        _ send: ([JobDocument]) async throws -> [EnqueueReport]
+    ) async throws -> [EnqueueReport] {
+        var dependencies = RequestDependencies(self)
+        var reports = [EnqueueReport?](repeating: nil, count: count)
+        var forGood = invalid.flatMap { dependencies.refuseDependents(of: $0) }
+        forGood += refused.filter(\.isFinal).flatMap { dependencies.refuseDependents(of: $0.job) }
+        for case (let line, let reason?) in refusals.enumerated() {
+            reports[line] = EnqueueReport(status: "invalid", message: reason)
+            forGood += dependencies.refuseDependents(of: line)
+        }
+        for refusal in forGood { reports[refusal.line] = EnqueueReport(status: "invalid", message: refusal.message) }
+        for refusal in refused.flatMap({ dependencies.refuseDependents(of: $0.job) }) where reports[refusal.line] == nil {
+            reports[refusal.line] = EnqueueReport(status: "failed", message: refusal.message)
+        }
+        var sent = try await send(zip(self, reports).filter { $1 == nil }.map(\.0))[...]
+        return reports.map { $0 ?? sent.removeFirst() }
+    }
+}
+
+/// The connections of one `gaia enqueue` to the broker. Unlike a `FleetClient`, it refuses jobs that the fleet cannot run, and all its
+/// steps share one time limit.
+package struct EnqueueSession: JobSender {
     private let configuration: FleetConfiguration
     private let transport: BrokerTransport
-    private let seen = SeenTypes()
+    private let seen: SeenTypes
     private let timeout: Duration
     /// When the current step times out.
     private var deadline: ContinuousClock.Instant
 
-    var left: Duration { max(deadline - .now, .zero) }
+    private var left: Duration { max(deadline - .now, .zero) }
 
     /// The same connections with a new deadline: the full timeout from now.
     package var withFreshDeadline: EnqueueSession {
@@ -50,53 +94,47 @@ package struct EnqueueSession: Sendable {
         let left = max(deadline - .now, .milliseconds(1))
         return EnqueueSession(
             configuration: configuration, transport: BrokerTransport(amqp, timeout: left, logger: logger),
-            timeout: timeout, deadline: deadline)
+            seen: SeenTypes(configuration.features), timeout: timeout, deadline: deadline)
     }
 
     package func use<Value: Sendable>(_ body: (EnqueueSession) async throws -> Value) async throws -> Value {
         try await transport.use { try await body(self) }
     }
 
-    /// Enqueues jobs as one request: a job is refused if it waits for one that is refused.
-    ///
-    /// - Parameters:
-    ///   - invalid: the jobs of the request that could not be read.
-    ///   - refused: jobs of the request that were refused before this call, and whether for good.
-    func enqueue(
-        _ documents: [JobDocument], invalid: [InvalidJobDocument] = [],
-        refused: [(job: JobIdentity, isFinal: Bool)] = [],
-        withResults: Bool = false
-    ) async throws -> [EnqueueReport] {
-        let unknown = try await self.refusals(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
-        let off = configuration.features.refusedSubsystems
-        var refusals = documents.map { document -> EnqueueReport? in
-            if let refusal = off[document.job.type.subsystem] {
-                return EnqueueReport(status: "invalid", message: refusal)
-            }
-            return unknown[document.job.type].flatMap {
-                document.isImmediate ? EnqueueReport(status: "invalid", message: $0.description) : nil
-            }
-        }
-        var dependencies = RequestDependencies(documents)
-        var forGood = invalid.flatMap { dependencies.refuseDependents(of: $0) }
-        forGood += refused.filter(\.isFinal).flatMap { dependencies.refuseDependents(of: $0.job) }
-        for line in refusals.indices where refusals[line] != nil { forGood += dependencies.refuseDependents(of: line) }
-        for refusal in forGood { refusals[refusal.line] = EnqueueReport(status: "invalid", message: refusal.message) }
-        for refusal in refused.flatMap({ dependencies.refuseDependents(of: $0.job) })
-        where refusals[refusal.line] == nil {
-            refusals[refusal.line] = EnqueueReport(status: "failed", message: refusal.message)
-        }
-        let accepted = zip(documents, refusals).filter { $1 == nil }.map(\.0)
-        var reports = try await transport.enqueue(accepted, withResults: withResults, within: left)[...]
-        return refusals.map { $0 ?? reports.removeFirst() }
+    func send(_ documents: [JobDocument]) async throws -> [EnqueueReport] {
+        try await withFreshDeadline.enqueue(documents, withResults: false)
     }
 
-    /// Types that no worker handles. For scheduled jobs, the dispatcher checks this.
-    private func refusals(_ types: Set<JobType>) async throws -> [JobType: UnknownJobType] {
-        let seen = seen.types.withLock { $0 }
-        if types.allSatisfy({ seen.accepts($0) }) { return [:] }
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: [UInt8]?) {
+        let report = try await enqueue([document], withResults: true)[0]
+        guard let pending = report.result else { return (report, nil) }
+        guard let body = try await pending(left) else { throw FleetClientError.timedOut(document.job.identity) }
+        return (report, body)
+    }
+
+    private func enqueue(_ documents: [JobDocument], withResults: Bool) async throws -> [EnqueueReport] {
+        // The dispatcher checks the types of scheduled jobs.
+        let unknown = try await unknownTypes(Set(documents.lazy.filter(\.isImmediate).map(\.job.type)))
+        let flaws = await seen.state.withLock { $0.check }.refusals(of: documents) { type in
+            guard configuration.databaseURL != nil else { return [] }
+            // Without the ledger, the schema at hand decides.
+            return (try? await configuration.askLedger("gaia enqueue") { try await $0.schemas(of: type) }) ?? []
+        }
+        let refusals = zip(documents, flaws).map { $1 ?? ($0.isImmediate ? unknown[$0.job.type]?.description : nil) }
+        return try await documents.sendAccepted(refusals: refusals) {
+            try await transport.enqueue($0, withResults: withResults, within: left)
+        }
+    }
+
+    /// Types that no worker handles. Reads the fleet's types and schemas if it has not seen these.
+    private func unknownTypes(_ types: Set<JobType>) async throws -> [JobType: UnknownJobType] {
+        let known = seen.state.withLock { $0.types }
+        if types.allSatisfy({ known.accepts($0) }) { return [:] }
         let fleet = try await FleetTypes(configuration, "gaia enqueue")
-        self.seen.types.withLock { $0 = fleet.known }
+        var check = configuration.features.jobCheck
+        check.add(fleet.definitions)
+        check.follow(fleet.types)
+        seen.state.withLock { [check] in $0 = (fleet.known, check) }
         var refusals: [JobType: UnknownJobType] = [:]
         for type in types {
             guard let refusal = fleet.known.refusal(of: type) else { continue }

@@ -8,9 +8,54 @@ import FleetStore
 /// `gaia job`
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "job", abstract: "Show, explain, cancel, resolve or republish jobs.",
-        subcommands: [Show.self, Explain.self, Tree.self, Cancel.self, Resolve.self, Republish.self])
+        commandName: "job", abstract: "Find, show, explain, cancel, resolve or republish jobs.",
+        subcommands: [List.self, Show.self, Explain.self, Tree.self, Cancel.self, Resolve.self, Republish.self])
 
+    /// `gaia job list`
+    struct List: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "List the jobs in the ledger.",
+            discussion: "It does not find jobs that are still only in a queue. Without --key, it can read the whole ledger.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Option(name: .long, help: "The start of the key.")
+        var key: String?
+        @Option(name: .long, help: "A job type or a subsystem.")
+        var type: String?
+        @Option(name: .long, help: "The subject of the jobs.")
+        var subject: String?
+        @Option(name: .long, help: "A state, such as running or discarded; or blocked.")
+        var state: String?
+        @Option(name: .long, help: "The maximum number to list.")
+        var limit = 50
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func validate() throws {
+            guard (1...100_000).contains(limit) else { throw ValidationError("--limit must be from 1 to 100000") }
+        }
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                var request = ListJobs(key: key, type: type, subject: subject, state: state)
+                var jobs: [ListJobs.Summary] = []
+                repeat {
+                    let answer = try await loaded.perform(request)
+                    jobs += answer.jobs.prefix(limit - jobs.count)
+                    request.after = answer.next
+                } while request.after != nil && jobs.count < limit
+                if json { return Terminal.print(try Terminal.json(jobs)) }
+                if jobs.isEmpty { return Terminal.print("no jobs found") }
+                let rows = jobs.map {
+                    ["\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt, $0.subject ?? "-"]
+                }
+                Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
+            }
+        }
+    }
+
+    /// `gaia job show`
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Show everything that the ledger has about a job.",
@@ -26,9 +71,7 @@ struct JobCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let found = try await settings.load().withMigratedStore("gaia job show") { [key, subsystem] store in
-                    try await JobCommand.find(key, subsystem, store)
-                }
+                let found = try await settings.load().perform(FindJobs(key, in: subsystem)).jobs
                 if found.isEmpty {
                     throw ProcessFailure(
                         .notFound,
@@ -36,11 +79,10 @@ struct JobCommand: AsyncParsableCommand {
                     )
                 }
                 if json {
-                    let text = found.map { RawJSON(unchecked: String(decoding: $0.document, as: UTF8.self)).indented }
-                        .joined(separator: ",\n")
+                    let text = found.map(\.indented).joined(separator: ",\n")
                     Terminal.print("[\(PrintableText(json: text))]")
                 } else {
-                    Terminal.print(try found.map { try JobView($0).text }.joined(separator: "\n\n"))
+                    Terminal.print(found.map { JobView($0).text }.joined(separator: "\n\n"))
                 }
             }
         }
@@ -48,25 +90,20 @@ struct JobCommand: AsyncParsableCommand {
 }
 
 extension JobCommand {
-    /// Finds jobs by key. Also accepts `subsystem/key`, the form that status and logs print.
-    static func find(_ key: String, _ subsystem: String?, _ store: FleetStore) async throws -> [JobRecord] {
-        let jobs = try await store.job(key, subsystem: subsystem)
-        guard jobs.isEmpty, subsystem == nil, let identity = JobIdentity(key) else { return jobs }
-        return try await store.job(identity.key, subsystem: identity.subsystem)
+    /// The only job with this key; nil if there is none.
+    static func identity(_ key: String, _ subsystem: String?, _ store: FleetStore) async throws -> JobIdentity? {
+        let context = OperationContext(settings: FleetConfiguration(), store: store, caller: nil)
+        return try only(await FindJobs(key, in: subsystem).perform(in: context).jobs, key)
     }
 
-    /// The only job with this key; nil if there is none.
-    ///
     /// - Throws: ``ProcessFailure`` if several subsystems use the key.
-    static func identity(
-        _ key: String, _ subsystem: String?, _ store: FleetStore
-    ) async throws -> JobIdentity? {
-        let found = try await find(key, subsystem, store)
+    static func only(_ records: [RawJSON], _ key: String) throws -> JobIdentity? {
+        let found = records.map { JobView($0).identity }
         guard found.count <= 1 else {
-            let names = found.map(\.identity.subsystem).joined(separator: ", ")
+            let names = found.map(\.subsystem).joined(separator: ", ")
             throw ProcessFailure(.usage, "the key '\(key)' exists in \(names); choose one with --subsystem")
         }
-        return found.first?.identity
+        return found.first
     }
 
     /// `gaia job tree`
@@ -124,34 +161,22 @@ extension JobCommand {
 
         func run() async throws {
             try await report {
-                let (identity, answer) = try await settings.load().withMigratedStore("gaia job cancel") {
-                    [key, subsystem, reason] store in
-                    let found = try await JobCommand.identity(key, subsystem, store)
-                    if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
-                    var named = subsystem.map { JobIdentity(subsystem: $0, key: key) }
-                    // A key can contain a slash too, so the first part must be a subsystem of the fleet.
-                    if named == nil, let job = JobIdentity(key),
-                        try await store.knownTypes().subsystems.contains(job.subsystem)
-                    {
-                        named = job
-                    }
-                    guard let identity = found ?? named else {
-                        throw ProcessFailure(
-                            .notFound,
-                            "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")
-                    }
-                    return (identity, try await store.cancel(identity, reason: reason))
+                let loaded = try settings.load()
+                let found = try JobCommand.only(await loaded.perform(FindJobs(key, in: subsystem)).jobs, key)
+                if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
+                let named = subsystem.map { JobIdentity(subsystem: $0, key: key) } ?? JobIdentity(key)
+                guard let identity = found ?? named, JobType.isSubsystem(identity.subsystem) else {
+                    throw ProcessFailure(
+                        .notFound, "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")
                 }
-                switch answer {
-                case .cancelled: Terminal.print("\(identity) is cancelled")
+                switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
                 case .requested:
                     Terminal.print(
                         "\(identity) has been claimed; it is cancelled when its handler stops, or when another worker takes it"
                     )
                 case .noted:
                     Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
-                case .finished:
-                    throw ProcessFailure(.refused, "\(identity) has already finished; see: gaia job show \(identity)")
+                default: Terminal.print("\(identity) is cancelled")
                 }
             }
         }
@@ -201,15 +226,15 @@ extension JobCommand {
                     case .discarded: .discarded
                     case .retry: .retry
                     }
-                let (identity, state) = try await settings.load().withMigratedStore("gaia job resolve") {
+                let identity = try await settings.load().withMigratedStore("gaia job resolve") {
                     [key, subsystem, reason] store in
                     guard let identity = try await JobCommand.identity(key, subsystem, store) else {
                         throw ProcessFailure(.notFound, "no job has the key '\(key)'")
                     }
-                    return (identity, try await store.resolve(identity, as: resolution, reason: reason))
-                }
-                if let state {
-                    throw ProcessFailure(.refused, "\(identity) is \(state), not indeterminate; nothing was changed")
+                    return try await store.recordCommand("resolve", on: identity.description) {
+                        guard let state = try await store.resolve(identity, as: resolution, reason: reason) else { return identity }
+                        throw ProcessFailure(.refused, "\(identity) is \(state), not indeterminate; nothing was changed")
+                    }
                 }
                 Terminal.print("\(identity): \(decision.rawValue)")
             }

@@ -5,8 +5,8 @@ import FleetModel
 
 /// The options of a job, for `gaia enqueue` and `gaia cron set`.
 struct JobOptions: ParsableArguments {
-    @Option(name: .long, help: ArgumentHelp("How long the job may take in all, such as 30s or 2h.", valueName: "time"))
-    var deadline: String?
+    @Option(duration: "How long the job may take in all.")
+    var deadline: Duration?
     @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
     var attempts: Int?
     @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
@@ -21,17 +21,10 @@ struct JobOptions: ParsableArguments {
     var subject: String?
 
     var isEmpty: Bool {
-        !urgent && attempts == nil && [deadline, backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
+        !urgent && attempts == nil && deadline == nil && [backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
     }
 
     func apply(to job: inout Job) throws(ProcessFailure) {
-        if let deadline {
-            guard let length = Backoff.duration(deadline), length > .zero, length <= JobDocument.delayMax else {
-                throw ProcessFailure(
-                    .usage, "--deadline must be a time with a unit, such as 30s or 2h, and at most ten years")
-            }
-            job.deadline = length
-        }
         guard (1...RetryPolicy.attemptsCeiling).contains(attempts ?? 1) else {
             throw ProcessFailure(.usage, "--attempts must be from 1 to \(RetryPolicy.attemptsCeiling)")
         }
@@ -43,7 +36,7 @@ struct JobOptions: ParsableArguments {
         for (option, text) in [("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject)] {
             if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw ProcessFailure(.usage, "\(option) \(flaw)") }
         }
-        (job.attemptsMax, job.isUrgent) = (attempts, urgent)
+        (job.deadline, job.attemptsMax, job.isUrgent) = (deadline, attempts, urgent)
         (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
     }
 }

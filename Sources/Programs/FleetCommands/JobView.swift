@@ -3,65 +3,45 @@ import FleetModel
 import FleetStatus
 import FleetStore
 
-/// A job as plain text. `--json` prints `JobRecord.document` instead.
+/// A job's record as plain text. `--json` prints the record itself.
 package struct JobView {
-    let subsystem, key, type, state: String
-    let attempt, attemptsMax: Int
-    let token: Int64
-    let worker, subject, producer, replyTo, correlationID: String?
-    let createdAt: String
-    let notBefore, deadlineAt, claimedAt, finishedAt: String?
-    let payload: String
-    let output: String?
-    let errors: RawJSON
-    let progress: RawJSON?
-    let crashes: Int
-    let backoff: String?
-    let urgent: Bool
+    private let members: [String: RawJSON]
 
-    package init(_ record: JobRecord) throws {
-        (subsystem, key) = (record.identity.subsystem, record.identity.key)
-        type = record.type
-        state = record.state + (record.wait.map { ", \($0) (see: gaia job explain \(record.identity))" } ?? "")
-        (attempt, attemptsMax, token) = (record.attempt, record.attemptsMax, record.token)
-        (worker, subject, producer) = (record.worker, record.subject, record.producer)
-        (replyTo, correlationID) = (record.replyTo, record.correlationID)
-        (createdAt, notBefore, deadlineAt) = (record.createdAt, record.notBefore, record.deadlineAt)
-        (claimedAt, finishedAt) = (record.claimedAt, record.finishedAt)
-        payload = record.payload
-        output = record.output
-        errors = try RawJSON(record.errors)
-        progress = try record.progress.map { try RawJSON($0) }
-        (crashes, backoff, urgent) = (record.crashes, record.backoff, record.isUrgent)
-    }
+    package init(_ record: JobRecord) { self.init(RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))) }
+
+    init(_ record: RawJSON) { members = Dictionary((record.members ?? []).map { ($0.name, $0.value) }) { $1 } }
+
+    private subscript(name: String) -> String { members[name]?.plain ?? "" }
+
+    var identity: JobIdentity { JobIdentity(subsystem: self["subsystem"], key: self["key"]) }
 
     package var text: PrintableText {
-        var lines: [PrintableText] = ["\(subsystem)/\(key)", "  type       \(type)", "  state      \(state)"]
-        lines.append(
-            "  attempt    \(attempt) of \(attemptsMax == 0 ? "the type's default" : "\(attemptsMax)"), token \(token)"
-        )
+        let wait = members["wait"].map { ", \($0.plain) (see: gaia job explain \(identity))" } ?? ""
+        let attemptsMax = self["max_attempts"] == "0" ? "the type's default" : self["max_attempts"]
+        var lines: [PrintableText] = [
+            "\(identity)", "  type       \(self["type"])", "  state      \(self["state"])\(wait)",
+            "  attempt    \(self["attempt"]) of \(attemptsMax), token \(self["token"])",
+        ]
         func add(_ name: String, _ value: String?) {
             if let value { lines.append(Terminal.field(name, value, width: 11)) }
         }
-        add("worker", worker)
-        if let progress {
+        add("worker", members["worker"]?.plain)
+        if let progress = members["progress"] {
             let fraction = progress["fraction"].flatMap { Double($0.text) } ?? 0
             add("progress", "\(Int(fraction * 100)) % \(progress["note"]?.plain ?? "")")
         }
-        if crashes > 0 { add("crashes", "\(crashes) workers died while they ran it") }
-        add("backoff", backoff)
-        if urgent { add("priority", "urgent") }
-        add("subject", subject)
-        add("producer", producer)
-        add("reply to", replyTo)
-        add("created", createdAt)
-        add("not before", notBefore)
-        add("deadline", deadlineAt)
-        add("claimed", claimedAt)
-        add("finished", finishedAt)
-        add("payload", Self.excerpt(payload))
-        add("output", output.map(Self.excerpt))
-        if let errors = errors.elements, !errors.isEmpty {
+        if self["crashes"] != "0" { add("crashes", "\(self["crashes"]) workers died while they ran it") }
+        add("backoff", members["backoff"]?.plain)
+        if self["urgent"] == "true" { add("priority", "urgent") }
+        for (title, name) in [
+            ("subject", "subject"), ("producer", "producer"), ("reply to", "reply_to"), ("created", "created_at"),
+            ("not before", "not_before"), ("deadline", "deadline_at"), ("claimed", "claimed_at"), ("finished", "finished_at"),
+        ] {
+            add(title, members[name]?.plain)
+        }
+        add("payload", members["payload"].map { Self.excerpt($0.text) } ?? "hidden; it needs the grant read:\(self["type"])")
+        add("output", members["output"].map { Self.excerpt($0.text) })
+        if let errors = members["errors"]?.elements, !errors.isEmpty {
             lines.append("  errors")
             for error in errors {
                 func field(_ name: String) -> String { error[name]?.plain ?? "" }

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -125,14 +126,10 @@ extension DashboardPages {
         let (cutoff, limit) = try (cutoff(), number("limit", 1...1_000_000_000))
         let jobs = limit.map { "up to \(Format.jobs($0))" } ?? "all jobs"
         return Action(
-            target: "d-\(fingerprint)",
+            ReplayGroup("d-\(fingerprint)", limit: limit, before: cutoff.microsecondsSinceUnixEpoch), in: operations,
             question:
                 "Replay \(jobs) with this cause? They run in waves of 1, 5, 25 and so on. The replay stops if one fails again.",
-            destination: Self.link(fingerprint)
-        ) {
-            try await store.startReplay(of: fingerprint, by: user.name, before: cutoff, atMost: limit)
-                ? "A replay of \(jobs) was started." : nil
-        }
+            destination: Self.link(fingerprint))
     }
 
     func stopReplay() -> Action {

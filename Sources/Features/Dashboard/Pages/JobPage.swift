@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -157,14 +158,9 @@ extension DashboardPages {
     }
 
     func cancel() throws -> Action {
-        let job = try identity()
-        return Action(target: job.description, question: "Cancel this job? It cannot run again under this key.") {
-            switch try await store.cancel(job, reason: "cancelled by \(user.name)") {
-            case .cancelled, .noted: "The job was cancelled."
-            case .requested: "The worker was told to cancel the job."
-            case .finished: nil
-            }
-        }
+        Action(
+            CancelJob(try identity(), reason: "cancelled by \(user.user == nil ? user.name : "an operator")"), in: operations,
+            question: "Cancel this job? It cannot run again under this key.")
     }
 
     func runNow() throws -> Action {
@@ -188,12 +184,7 @@ extension DashboardPages {
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
-        return Action(target: record.identity.description, question: question) {
-            guard try await store.replay([(record.identity, payload?.text)], token: seenToken) == [.replayed] else {
-                return nil
-            }
-            return payload == nil ? "The job was replayed." : "The job was replayed with a new payload."
-        }
+        return Action(ReplayJob(record.identity, payload: payload, token: seenToken), in: operations, question: question)
     }
 
     func resolve() throws -> Action {

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -108,8 +109,10 @@ extension DashboardPages {
             throw PageError("The subject is not valid: \(flaw)")
         }
         let delay = try number("delay", 0...JobDocument.delayMax.components.seconds) ?? 0
-        let job = Job(
+        let given = Job(
             type: type, key: self["key"], payload: Array(payload.text.utf8), subject: subject, producer: "dashboard")
+        let document = JobDocument(job: given, payload: payload.text, delay: .seconds(delay))
+        let job = try dashboard.settings.features.admit(document, from: user).job
         let verdict = try await check(payload, type: type.name)
         return Action(
             target: job.identity.description, question: "Enqueue this job? \(verdict)",
@@ -132,12 +135,8 @@ extension DashboardPages {
             throw PageError(
                 "A payload can have at most \(dashboard.setup.http.payloadBytesMax) bytes (limits.payload_bytes).")
         }
-        guard let definition = try await dashboard.setup.definitions().first(where: { $0.type.name == type }) else {
-            return "Only its worker can check the payload."
-        }
-        do { _ = try definition.prepare(Array(payload.text.utf8)) } catch {
-            throw PageError("The payload is not valid for \(type): \(error)")
-        }
-        return "The payload is valid."
+        let job = Job(type: try JobType(validating: type), key: self["key"], payload: Array(payload.text.utf8))
+        return try await operations.checkPayload(of: JobDocument(job: job, payload: payload.text, delay: nil))
+            ? "The payload is valid." : "Only its worker can check the payload."
     }
 }

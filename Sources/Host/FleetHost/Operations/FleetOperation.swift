@@ -108,11 +108,10 @@ package struct OperationContext: Sendable {
 
     /// Whether the caller must not see the payloads, outputs and error messages of a type or a subsystem.
     package func hides(_ type: String) -> Bool {
-        if has(Grant("read", type)) { return false }
+        guard let caller, !caller.has(Grant("read", type)) else { return false }
         // The process has checked these settings when it started.
-        guard var pages = try? settings.settings(PageSettings.self) else { return true }
-        pages.hiddenTypes += settings.features.all.flatMap(\.privateTypes)
-        return pages.hides(type)
+        guard let pages = try? settings.settings(PageSettings.self) else { return true }
+        return pages.hiding(settings.features.all.flatMap(\.privateTypes), from: caller).hides(type)
     }
 }
 

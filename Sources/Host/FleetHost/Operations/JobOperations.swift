@@ -60,9 +60,10 @@ extension OperationContext {
     fileprivate func document(of record: JobRecord) -> RawJSON {
         let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
         guard hides(record.type) else { return whole }
+        let hidden = ["payload", "output", "errors", "progress", "subject", "producer", "reply_to", "correlation_id"]
         var json = JSONWriter()
         json.beginObject()
-        for (name, value) in whole.members ?? [] where !["payload", "output", "errors", "progress"].contains(name) {
+        for (name, value) in whole.members ?? [] where !hidden.contains(name) {
             json.member(named: name, json: value.text)
         }
         json.endObject()
@@ -97,7 +98,7 @@ package struct FindJobs: FleetOperation {
     package struct Answer: Codable, Sendable { package let jobs: [RawJSON] }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/job-records", needs: .scoped("read", "view"), members: ["key", "subsystem"])
+        .get, "/v1/job-records", needs: .scoped("read", "view", "cancel"), members: ["key", "subsystem"])
     let key: String
     let subsystem: String?
 
@@ -155,12 +156,14 @@ package struct ListJobs: FleetOperation {
         } catch  where DatabaseFault.isData(error) {
             throw Problem.badRequest("a filter has a NUL, or 'after' is not the 'next' of the same search")
         }
-        let jobs = found.jobs.map { job in
+        let hidden = Set(found.jobs.map(\.type)).filter(context.hides)
+        // A match would tell the subject of a hidden job.
+        let jobs = found.jobs.filter { search.subject.isEmpty || !hidden.contains($0.type) }.map { job in
             let waits = JobState(rawValue: job.state) == nil
             return Summary(
                 subsystem: job.identity.subsystem, key: job.identity.key, type: job.type,
                 state: waits ? JobState.scheduled.rawValue : job.state, wait: waits ? job.state : nil,
-                subject: job.subject, attempt: job.attempt, createdAt: job.createdAt)
+                subject: hidden.contains(job.type) ? nil : job.subject, attempt: job.attempt, createdAt: job.createdAt)
         }
         return Answer(jobs: jobs, next: found.next)
     }
@@ -209,7 +212,7 @@ package struct CancelJob: FleetOperation {
         let job = try await context.job(subsystem, key).identity
         let answer = try await context.store.cancel(job, reason: reason ?? "cancelled over HTTP")
         guard answer != .finished else {
-            throw Problem.wrongState("\(job) has already ended; to see its result: gaia job show \(job)")
+            throw Problem.wrongState("\(job) has already finished; to see its result: gaia job show \(job)")
         }
         return Answer(subsystem: job.subsystem, key: job.key, outcome: answer.rawValue)
     }

@@ -9,8 +9,8 @@ import HTTPTypes
 package struct RemoteFleet: Sendable {
     private let url, token: String
 
-    /// How long a request can take, besides the time that it waits on purpose.
-    private static let timeout: Duration = .seconds(60)
+    /// How long an ordinary request can take.
+    package static let timeout: Duration = .seconds(60)
     private static let answerBytesMax = 256 << 20
 
     /// Nil unless `GAIA_URL` and `GAIA_TOKEN` are both set.
@@ -44,16 +44,15 @@ package struct RemoteFleet: Sendable {
         }
     }
 
-    /// - Parameter wait: how long the request waits on purpose.
     /// - Throws: the server's ``Problem``, with its members `job`, `jobs` and `stores`.
-    package func send(_ method: String, _ path: String, body: String? = nil, wait: Duration = .zero) async throws
+    package func send(_ method: String, _ path: String, body: String? = nil, within limit: Duration = timeout) async throws
         -> RawJSON
     {
         var request = CurlRequest(method: method, url: url + path)
         request.headers = [("Authorization", "Bearer \(token)")]
         if body != nil { request.headers.append(("Content-Type", "application/json")) }
         request.body = body.map { Array($0.utf8) }
-        (request.timeout, request.maxResponseBytes) = (wait + Self.timeout, Self.answerBytesMax)
+        (request.timeout, request.maxResponseBytes) = (min(limit, CurlRequest.maxTimeout), Self.answerBytesMax)
         request.followRedirects = 0
         let curl = CurlMulti()
         let response: CurlResponse
