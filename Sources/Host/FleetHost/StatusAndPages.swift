@@ -24,8 +24,7 @@ extension FleetConfiguration {
     package func site(_ http: HTTPConfiguration) throws -> Site {
         let setup = PageSetup(
             http: http, management: try management(fallback: http.amqp), status: try statusParts(),
-            subsystems: features.subsystems
-        ) { try await features.definitions() }
+            subsystems: features.subsystems)
         return try Site(
             http, settings(PageSettings.self), parts: features.on.compactMap { try $0.pages(setup, settings: self) },
             privateTypes: features.all.flatMap(\.privateTypes), logger: logger)

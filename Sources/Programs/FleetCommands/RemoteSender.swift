@@ -49,8 +49,10 @@ struct RemoteSender: JobSender {
             let query = wait.map { "?wait=\($0)" } ?? ""
             return try await fleet.send("POST", "/v1/jobs" + query, body: body, within: timeout + .seconds(wait ?? 0))
         } catch let problem as Problem {
-            guard let jobs = problem.documents.first else { throw problem }
-            return RawJSON(unchecked: jobs.json)
+            // Only a single job can wait.
+            let found = problem.documents.first { "\($0.name)" == (wait == nil ? "jobs" : "job") }
+            guard let found else { throw problem }
+            return RawJSON(unchecked: found.json)
         }
     }
 }

@@ -84,14 +84,11 @@ package struct PageSetup: Sendable {
     package let status: StatusParts
     /// The subsystems whose queues must exist.
     package let subsystems: [String]
-    /// The job types whose payloads this program can check.
-    package let definitions: @Sendable () async throws -> [JobDefinition]
 
     package init(
-        http: HTTPConfiguration, management: ManagementAddress?, status: StatusParts, subsystems: [String],
-        definitions: @escaping @Sendable () async throws -> [JobDefinition]
+        http: HTTPConfiguration, management: ManagementAddress?, status: StatusParts, subsystems: [String]
     ) {
         (self.http, self.management, self.status) = (http, management, status)
-        (self.subsystems, self.definitions) = (subsystems, definitions)
+        self.subsystems = subsystems
     }
 }

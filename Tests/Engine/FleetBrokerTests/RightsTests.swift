@@ -34,7 +34,7 @@ struct RightsTests {
                     try await programs.serve("dispatcher", "dispatcher", settings[.dispatcher] ?? [:]),
                     try await programs.serve("worker", "worker", settings[.worker] ?? [:]),
                 ]
-                for arguments in [["--key", "now"], ["--key", "later", "--delay", "100"]] {
+                for arguments in [["--key", "now"], ["--key", "later", "--delay", "100ms"]] {
                     let run = try await Program.run(
                         try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--wait"] + arguments,
                         environment: settings[.producer] ?? [:])

@@ -125,7 +125,7 @@ struct DispatcherTests {
                 {"jobs": [
                   {"type": "test.work.v1", "key": "now", "payload": {"text": "a"}},
                   {"type": "test.work.v1", "key": "bell", "payload": {"text": "ring"}, "cron": {"every": "@yearly"}},
-                  {"type": "test.work.v1", "key": "nowhere", "payload": {}, "cron": {"every": "@daily", "zone": "No/Where"}}
+                  {"type": "test.work.v1", "key": "nowhere", "payload": {"text": "a"}, "cron": {"every": "@daily", "zone": "No/Where"}}
                 ]}
                 """, "batch", to: fleet)
             let answer = try await fleet.mailbox.reply("batch")

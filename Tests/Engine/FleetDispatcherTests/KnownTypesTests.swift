@@ -23,7 +23,7 @@ struct KnownTypesTests {
         try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { http in
             let fleet = http.fleet
             let words = "Did you mean test.work.v1?"
-            for more in [[], ["--delay", "1000"]] {
+            for more in [[], ["--delay", "1s"]] {
                 let run = try await Program.run(
                     try Program.gaia, ["enqueue", "--type", type, "--key", "k"] + more,
                     environment: fleet.place.environment)

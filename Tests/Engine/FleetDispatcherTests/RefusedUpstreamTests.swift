@@ -11,7 +11,7 @@ import WebTestKit
 
 @Suite("Jobs whose upstream job is refused in the same request", .timeLimit(.minutes(30)))
 struct RefusedUpstreamTests {
-    enum Entrance: CaseIterable { case http, amqp, command }
+    enum Entrance: CaseIterable { case http, amqp, command, remoteCommand }
 
     private static func job(_ key: String, _ text: String = "a", after: String...) -> String {
         workJSON(key, text, #", "after": [\#(after.map { #""test/\#($0)""# }.joined(separator: ","))]"#)
@@ -36,14 +36,14 @@ struct RefusedUpstreamTests {
                     body: Array(body.utf8))
             ])
             answer = String(decoding: try await web.fleet.place.take(1, from: queue)[0].body, as: UTF8.self)
-        case .command:
+        case .command, .remoteCommand:
             let file = FileManager.default.temporaryDirectory.appendingPathComponent("jobs-\(UUID())")
             try Data(jobs.joined(separator: "\n").utf8).write(to: file)
             // A file that is left is harmless.
             defer { try? FileManager.default.removeItem(at: file) }
             let run = try await Program.run(
-                try Program.gaia, ["enqueue", "--file", file.path, "--timeout", "300"],
-                environment: web.fleet.place.environment)
+                try Program.gaia, ["enqueue", "--file", file.path, "--timeout", "5m"],
+                environment: entrance == .command ? web.fleet.place.environment : ["GAIA_URL": web.url, "GAIA_TOKEN": HTTPFleet.token])
             var statuses = jobs.map { _ in "accepted" }
             for match in run.output.matches(of: /line (\d+): (\w+):/) {
                 statuses[try #require(Int(match.1)) - 1] = String(match.2)
@@ -69,6 +69,7 @@ struct RefusedUpstreamTests {
                 ("late", [Self.job("late", after: "same")], ["conflict"]),
                 ("twice", [workJSON("twice", "a"), workJSON("twice", "b")], ["accepted", "conflict"]),
                 ("unknown", [#"{"type": "test.nothing.v1", "key": "unknown", "payload": {}}"#], ["invalid"]),
+                ("unfit", [#"{"type": "test.work.v1", "key": "unfit", "payload": {"text": 5}}"#], ["invalid"]),
                 ("misspelt", [workJSON("misspelt", "a", #", "delay": 5"#)], ["invalid"]),
                 ("untyped", [#"{"key": "untyped", "payload": {}}"#], ["invalid"]),
                 ("cycle", [Self.job("cycle", after: "cycle")], ["invalid"]),

@@ -35,7 +35,7 @@ struct HTTPAPITests {
             #expect(again.header("Location") == location)
             let other = try await fleet.post(workJSON("a", "other"))
             #expect(other.isProblem(409, "choose another key"), "\(other)")
-            #expect(other.json["outcome"] == .string("conflict") && other.json["key"] == .string("a"))
+            #expect(other.json["code"] == .string("key_conflict") && other.json["job"]?["key"] == .string("a"))
             #expect(recorder.runs.count == 1)
         }
     }
@@ -149,7 +149,7 @@ struct HTTPAPITests {
             #expect((during.status, during.json["outcome"]) == (202, .string("requested")), "\(during)")
             #expect(try await waited.json["state"] == .string("cancelled"))
             let after = try await fleet.delete("/v1/jobs/test/running")
-            #expect(after.isProblem(409, "already ended"), "\(after)")
+            #expect(after.isProblem(409, "already finished"), "\(after)")
 
             let early = try await fleet.delete("/v1/jobs/test/to-come")
             #expect((early.status, early.json["outcome"]) == (200, .string("noted")), "\(early)")
@@ -272,10 +272,10 @@ struct HTTPAPITests {
             }
             #expect(try await fleet.get("/v1/jobs/test/a/b").isProblem(404, "%2F"))
             let methods = [
-                ("/v1/jobs", "GET", "POST"), ("/v1/jobs/test/k", "POST", "GET, HEAD, DELETE"),
+                ("/v1/jobs", "PUT", "GET, HEAD, POST"), ("/v1/jobs/test/k", "POST", "GET, HEAD, DELETE"),
                 ("/v1/schedules", "DELETE", "GET, HEAD"), ("/v1/schedules/s", "PUT", "GET, HEAD, PATCH, DELETE"),
                 ("/healthz", "POST", "GET, HEAD"), ("/openapi.json", "PUT", "GET, HEAD"),
-                ("/v1/jobs", "OPTIONS", "POST"),
+                ("/v1/jobs", "OPTIONS", "GET, HEAD, POST"),
             ]
             for (path, method, allowed) in methods {
                 let answer = try await fleet.http.send(method, fleet.url + path)

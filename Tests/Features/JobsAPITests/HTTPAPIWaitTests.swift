@@ -106,13 +106,13 @@ struct HTTPAPIWaitTests {
     @Test("A waiting request gets the reason if a worker rejects the job")
     func refused() async throws {
         try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { fleet in
+            // The schema allows it, so only the worker's code can tell.
             let invalid = try await fleet.post(
-                #"{"type": "test.work.v1", "key": "k", "payload": {"text": 5}}"#, "?wait=60")
-            #expect(invalid.isProblem(422, "'text' is not of type string"), "\(invalid)")
-            #expect(invalid.json["outcome"] == .string("rejected"))
-            #expect(invalid.json["reason"] == .string("invalid-parameters"))
+                #"{"type": "test.work.v1", "key": "k", "payload": {"text": "a", "number": -1}}"#, "?wait=60")
+            #expect(invalid.isProblem(422, "'number' must not be negative"), "\(invalid)")
+            #expect(invalid.json["code"] == .string("invalid_job") && invalid.json["job"]?["status"] == .string("invalid"))
             let unknown = try await fleet.post(#"{"type": "test.other.v1", "key": "k", "payload": {}}"#, "?wait=60")
-            #expect(unknown.isProblem(422) && unknown.json["outcome"] == .string("invalid"), "\(unknown)")
+            #expect(unknown.isProblem(422) && unknown.json["code"] == .string("invalid_job"), "\(unknown)")
             // The key can be used again.
             #expect(try await fleet.post(workJSON("k"), "?wait=60").json["state"] == .string("succeeded"))
         }

@@ -206,7 +206,7 @@ private struct Bench {
     private func waitingJob() async throws -> String {
         let key = "waiting-\(UUID().uuidString)"
         let run = try await Program.run(
-            try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--key", key, "--delay", "3600000"],
+            try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--key", key, "--delay", "1h"],
             environment: roles.place.environment)
         #expect(run.status == .exited(0), "\(run.output)")
         return key

@@ -19,7 +19,7 @@ struct RolesTests {
                     "dispatcher", "dispatcher", ["GAIA_DATABASE_URL": try roles.url(.dispatcher)])
                 let worker = try await programs.serve(
                     "worker", "worker", ["GAIA_DATABASE_URL": try roles.url(.worker), "GAIA_WORKER_SUBSYSTEMS": "gaia"])
-                for arguments in [["--key", "now"], ["--key", "later", "--delay", "100"]] {
+                for arguments in [["--key", "now"], ["--key", "later", "--delay", "100ms"]] {
                     let run = try await Program.run(
                         try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--wait"] + arguments,
                         environment: roles.place.environment)

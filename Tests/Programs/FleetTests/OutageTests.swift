@@ -258,7 +258,7 @@ struct OutageTests {
             _ = try await Program.run(try Program.gaia, ["topology", "apply"], environment: place.environment)
             _ = try await servers.broker.control(["set_disk_free_limit", "900000GB"])
             let enqueued = try await Program.run(
-                try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--timeout", "6"],
+                try Program.gaia, ["enqueue", "--type", "gaia.noop.v1", "--timeout", "6s"],
                 environment: place.environment)
             let status = try await Program.run(try Program.gaia, ["status", "--check"], environment: place.environment)
             _ = try await servers.broker.control(["set_disk_free_limit", "50MB"])
@@ -386,7 +386,7 @@ struct OutageTests {
                                 said = .success(
                                     try await eventually("a request to get as far as the broker") {
                                         let answer = try await post("during")
-                                        return answer.json["outcome"] == .string("unknown") ? answer : nil
+                                        return answer.json["job"]?["status"] == .string("unknown") ? answer : nil
                                     })
                             } catch { said = .failure(error) }
                             try servers.broker.resume()

@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 13), (["workers"], 10),
+            (["jobs", "schedules", "registry", "service"], 19), (["workers"], 10),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)
@@ -24,13 +24,17 @@ struct HTTPAPIContractTests {
             let paths = try #require(try await fleet.get("/openapi.json").json["paths"])
             let common = ["400", "408", "413", "503"]
             let described: [(path: String, method: String, statuses: [String])] = [
-                ("/v1/jobs", "post", ["200", "202", "207", "401", "409", "415", "422", "500"]),
-                ("/v1/jobs/{subsystem}/{key}", "get", ["200", "401", "404", "500"]),
-                ("/v1/jobs/{subsystem}/{key}", "delete", ["200", "202", "401", "409", "500"]),
-                ("/v1/schedules", "get", ["200", "401", "500"]),
-                ("/v1/schedules/{name}", "get", ["200", "401", "404", "500"]),
-                ("/v1/schedules/{name}/run", "post", ["200", "202", "401", "404", "409", "415", "422", "500"]),
-                ("/v1/schedules/{name}", "delete", ["200", "401", "404", "500"]),
+                ("/v1/jobs", "post", ["200", "202", "207", "409", "415", "422", "500"]),
+                ("/v1/jobs/{subsystem}/{key}", "get", ["200", "404", "500"]),
+                ("/v1/jobs/{subsystem}/{key}", "delete", ["200", "202", "404", "409", "500"]),
+                ("/v1/jobs", "get", ["200", "500"]), ("/v1/job-records", "get", ["200", "500"]),
+                ("/v1/job-explanations", "get", ["200", "404", "500"]),
+                ("/v1/jobs/{subsystem}/{key}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
+                ("/v1/failures/{group}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
+                ("/v1/schedules", "get", ["200", "500"]),
+                ("/v1/schedules/{name}", "get", ["200", "404", "500"]),
+                ("/v1/schedules/{name}/run", "post", ["200", "202", "404", "409", "415", "422", "500"]),
+                ("/v1/schedules/{name}", "delete", ["200", "404", "500"]),
                 ("/healthz", "get", ["200"]), ("/openapi.json", "get", ["200"]),
             ]
             for (path, method, statuses) in described {
@@ -38,7 +42,8 @@ struct HTTPAPIContractTests {
                     Issue.record("\(method) \(path) is not described")
                     continue
                 }
-                #expect(Set(responses.keys) == Set(statuses + common), "\(method) \(path)")
+                let ofTokens = path.hasPrefix("/v1") ? ["401", "403", "429"] : []
+                #expect(Set(responses.keys) == Set(statuses + common + ofTokens), "\(method) \(path)")
             }
         }
     }

@@ -233,7 +233,7 @@ struct HTTPAPIOutageTests {
                     try await HTTPClient.use { answers = try await ask(address, $0) }
                 }
                 guard !expected.keys.contains(where: { answers[$0]?.status == 503 }),
-                    answers["now"]?.json["outcome"] == .string("failed")
+                    answers["now"]?.json["job"]?["status"] == .string("failed")
                 else { return false }
                 for (what, status) in expected { #expect(answers[what]?.status == status, "\(what)") }
                 for what in ["now", "many", "wait", "show and wait"] {

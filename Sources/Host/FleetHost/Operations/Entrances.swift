@@ -84,15 +84,9 @@ extension Action {
             } catch {
                 guard let problem = Problem(refusal: error) else { throw error }
                 if problem.code == Problem.wrongStateCode { return nil }
-                throw PageError(problem)
+                throw problem
             }
         }
-    }
-}
-
-extension PageError {
-    package init(_ problem: Problem) {
-        self.init(problem.detail.prefix(1).uppercased() + problem.detail.dropFirst(), status: problem.status.code)
     }
 }
 

@@ -17,6 +17,8 @@ package struct ExplainJob: FleetOperation {
 
     package static let endpoint = Endpoint(
         .get, "/v1/job-explanations", needs: .grant(.view), members: ["key", "subsystem"])
+    /// Each opens a connection to the broker.
+    private static let share = Share("requests for explanations", total: 6, perPrincipal: 2, setting: "")
     let key: String
     let subsystem: String?
 
@@ -25,6 +27,8 @@ package struct ExplainJob: FleetOperation {
     package func run(in context: OperationContext) async throws -> Answer {
         // An explanation names other jobs.
         if context.confinedUser != nil { try context.require(.operate) }
+        let portion = try context.caller.map { try Self.share.take(for: $0) }
+        defer { portion?.giveBack() }
         let records = try await context.jobs(named: key, in: subsystem)
         let answer = try await AMQPSession.withConnection(try context.amqp()) { broker in
             try await JobFinder(context: context, broker: broker, key: key, subsystem: subsystem).answer(records)

@@ -145,6 +145,9 @@ package struct ListJobs: FleetOperation {
         guard states.contains(state ?? "blocked") else {
             throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
         }
+        guard ![key, type, subject, after].contains(where: { $0?.utf8.contains(0) == true }) else {
+            throw Problem.badRequest("a filter cannot contain a NUL character")
+        }
         // Even its cursor would tell a user the keys of others.
         if context.confinedUser != nil { try context.require(.operate) }
         let search = JobSearch(
@@ -154,7 +157,7 @@ package struct ListJobs: FleetOperation {
         do {
             found = try await context.store.search(search, after: after, within: Self.searchTime)
         } catch  where DatabaseFault.isData(error) {
-            throw Problem.badRequest("a filter has a NUL, or 'after' is not the 'next' of the same search")
+            throw Problem.badRequest("'after' must be the 'next' of the same search")
         }
         let hidden = Set(found.jobs.map(\.type)).filter(context.hides)
         // A match would tell the subject of a hidden job.

@@ -42,12 +42,13 @@ def before_call(context, case, kwargs):
 @schemathesis.hook
 def filter_failure(context, failure, case, response):
     """Ignores failures that come from rules that the document cannot express: `wait` works with only one job, the fleet must
-    know the type, a request names a job once, `after` has no cycle, counts bytes and names known subsystems, and only a worker can
-    check a payload. For memories: limits count bytes, the database must know the language, and a vector must fit its model.
+    know the type, a request names a job once, `after` has no cycle, counts bytes and names known subsystems, and a payload must
+    fit its type. For memories: limits count bytes, the database must know the language, and a vector must fit its model.
     """
     is_for_several = isinstance(case.body, dict) and ("cron" in case.body or "jobs" in case.body)
     is_wait = is_for_several and response.status_code == 400 and "'wait'" in response.text
-    is_rejected = response.status_code == 422 and '"outcome":"rejected"' in response.text
+    job_rules = "the payload is not valid for", "give either 'payload' or 'patch'", "the 'next' of the same search"
+    is_rejected = response.status_code in (400, 422) and any(map(response.text.count, job_rules))
     is_unknown = response.status_code == 422 and ("no queue takes" in response.text or "has a handler for" in response.text)
     is_twice = response.status_code == 422 and "is listed twice" in response.text
     after_rules = "wait for itself", "job: the idempotency key has", "but there is no subsystem"

@@ -1,0 +1,29 @@
+import FleetDispatcher
+import FleetModel
+import FleetStore
+import FleetTestKit
+import Testing
+
+@Suite("Checking a job before it is enqueued")
+struct JobCheckTests {
+    private let work = JobTypeRecord(Work.definition(Recorder()))
+
+    private func refusal(_ check: JobCheck, _ payload: String, others: [String] = []) async throws -> String? {
+        let document = try JobDocument(Array(#"{"type": "test.work.v1", "key": "k", "payload": \#(payload)}"#.utf8))
+        return await check.refusals(of: [document]) { _ in [work.schema] + others }[0]
+    }
+
+    @Test("During a rolling deploy, a payload is valid if any release takes it")
+    func releases() async throws {
+        var check = JobCheck()
+        check.follow([work])
+        #expect(try await refusal(check, #"{"text": "a", "number": null}"#) == nil)
+        #expect(try await refusal(check, "{}")?.hasSuffix("'text' is missing") == true)
+        #expect(try await refusal(check, "{}", others: [#"{"type": "object"}"#]) == nil)
+    }
+
+    @Test("The jobs of a subsystem that is turned off are refused")
+    func off() async throws {
+        #expect(try await refusal(JobCheck(refusing: ["test": "it is off"]), #"{"text": "a"}"#) == "it is off")
+    }
+}

@@ -1,0 +1,145 @@
+import AMQPClient
+import AllFeatures
+import FleetBroker
+import FleetHost
+import FleetModel
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("HTTP API: what a token can do with jobs", .timeLimit(.minutes(30)))
+struct JobGrantTests {
+    /// Sends requests with one token.
+    private struct Client {
+        let web: HTTPFleet
+        let token: String
+
+        func callAsFunction(_ method: String, _ path: String, _ body: String? = nil) async throws -> HTTPAnswer {
+            try await web.http.send(method, web.url + path, body: body, authorization: "Bearer \(token)")
+        }
+
+        func post(_ body: String, _ query: String = "") async throws -> HTTPAnswer {
+            try await self("POST", "/v1/jobs" + query, body)
+        }
+    }
+
+    private static let later = #", "delay_ms": 3600000"#
+
+    @Test("Each job of a request, and each option that reaches further, needs its grant")
+    func applications() async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            let app = Client(web: web, token: try await web.addToken("app", "enqueue:test.work.v1", "cancel:test.a.v1"))
+            let noop = #"{"type": "gaia.noop.v1", "key": "n", "payload": {}}"#
+            for (body, query, grant) in [
+                (noop, "", "enqueue:gaia.noop.v1"),
+                (#"{"jobs": [\#(workJSON("a", "a", Self.later)), \#(noop)]}"#, "", "enqueue:gaia.noop.v1"),
+                (workJSON("a"), "?wait=1", "read:test.work.v1"),
+                (workJSON("a", "a", #", "reply_to": "mine""#), "", "read:test.work.v1"),
+                (workJSON("a", "a", #", "after": ["gaia/n"]"#), "", "read:gaia"),
+                (workJSON("a", "a", #", "cron": {"every": "@daily"}"#), "", "operate"),
+            ] {
+                let answer = try await app.post(body, query)
+                #expect(answer.status == 403 && answer.json["grant"] == .string(grant), "\(body): \(answer)")
+            }
+            let intoFleet = try await web.post(workJSON("a", "a", #", "reply_to": "gaia.enqueue""#))
+            #expect(intoFleet.isProblem(403, "reply_to"), "\(intoFleet)")
+            for type in Features.standard.all.flatMap(\.internalTypes) {
+                let answer = try await web.post(#"{"type": "\#(type)", "key": "r", "payload": {}}"#)
+                #expect(answer.json["code"] == .string("internal_type"), "\(answer)")
+            }
+            #expect(try await web.count("job") == 0)
+
+            #expect(try await app.post(workJSON("a", "a", Self.later)).status == 202)
+            #expect(try await app("DELETE", "/v1/jobs/test/a").isProblem(403, "cancel:test.work.v1"))
+            #expect(try await app("DELETE", "/v1/jobs/test/absent").isProblem(403, "cancel:test"))
+            #expect(try await web.delete("/v1/jobs/nowhere/a").isProblem(404, "no subsystem"))
+            let reader = Client(web: web, token: try await web.addToken("reader", "read:test.a.v1"))
+            #expect(try await reader("GET", "/v1/jobs/test/a").isProblem(403, "read:test.work.v1"))
+            #expect(try await reader("GET", "/v1/job-records?key=a").json["jobs"] == .array([]))
+            #expect(try await web.count("cancellation") == 0)
+            #expect(try await web.count("operator_action") == 0)
+        }
+    }
+
+    @Test("A user reaches only jobs with that subject, and cannot take or probe the keys of others")
+    func users() async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            let grants = ["enqueue:test", "read:test", "cancel:test", "view"]
+            let ada = Client(web: web, token: HTTPFleet.jwt("ada", grants))
+            let eve = Client(web: web, token: HTTPFleet.jwt("eve", grants))
+            let key = try #require(try await ada.post(workJSON("k", "hers", Self.later)).json["key"]?.string)
+            #expect(try await web.post(workJSON("k", "the app's", Self.later)).status == 202)
+            #expect(try await web.post(workJSON("for-ada", "a", Self.later + #", "subject": "ada""#)).status == 202)
+            for name in ["k", key, "for-ada"] {
+                #expect(try await ada("GET", "/v1/jobs/test/\(name)").json["subject"] == .string("ada"))
+                #expect(try await eve("GET", "/v1/jobs/test/\(name)").isProblem(404))
+                #expect(try await eve("DELETE", "/v1/jobs/test/\(name)").isProblem(404))
+                #expect(try await eve("GET", "/v1/job-records?key=\(name)").json["jobs"] == .array([]))
+            }
+            #expect(try await eve.post(workJSON(key, "other", Self.later)).status == 202)
+            for path in ["/v1/jobs", "/v1/job-explanations?key=k"] { #expect(try await eve("GET", path).isProblem(403)) }
+            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "delay_ms": 999999999"#] {
+                #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
+            }
+            #expect(try await eve.post(workJSON("spy", "a", #", "after": ["test/for-ada"]"#)).status == 202)
+            #expect(try await web.count("dependency where upstream_key = 'for-ada'") == 0)
+
+            #expect(try await ada("DELETE", "/v1/jobs/test/k").json["key"] == .string(key))
+            #expect(try await web.count("cancellation") == 1)
+            #expect(try await web.count("operator_action") == 0)
+        }
+    }
+
+    @Test("A viewer finds and explains a failed job of a private type, but sees nothing that it contains")
+    func viewers() async throws {
+        let failing = Work.definition(Recorder(), retry: .never) { work, _ in
+            throw JobFailure(.permanent, code: "no", message: work.text)
+        }
+        try await HTTPFleet.use(definitions: [failing], settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in
+            let ended = try await web.post(workJSON("k", "secret", #", "subject": "secret""#), "?wait=60")
+            #expect(ended.json["state"] == .string("discarded"), "\(ended)")
+            let viewer = Client(web: web, token: try await web.addToken("viewer", "view", "operate"))
+            for path in ["/v1/jobs/test/k", "/v1/jobs?type=test", "/v1/job-records?key=k", "/v1/job-explanations?key=k"] {
+                let answer = try await viewer("GET", path)
+                #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
+                #expect(try await web.get(path).text.contains("secret"), "\(path)")
+            }
+            #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))
+            let patched = try await viewer("POST", "/v1/jobs/test/k/replay", #"{"patch": {"text": "a"}}"#)
+            #expect(patched.isProblem(403, "enqueue:test.work.v1"), "\(patched)")
+            let replayed = try await viewer("POST", "/v1/jobs/test/k/replay", "{}")
+            #expect(replayed.status == 200 && !replayed.text.contains("secret"), "\(replayed)")
+            #expect(try await web.fleet.store.actions(atMost: 5).map(\.outcome) == ["The job was replayed.", "Refused."])
+        }
+    }
+
+    @Test("An invalid payload is refused before it is enqueued, with the same answer at every entrance")
+    func payloads() async throws {
+        try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { web in
+            let job = #"{"type": "test.work.v1", "key": "k", "payload": {"text": 5}}"#
+            let single = try await web.post(job)
+            #expect(single.isProblem(422, "'text' is not of type string"), "\(single)")
+            let line = try #require(single.json["job"])
+            #expect(line["code"] == single.json["code"] && line["message"] == single.json["detail"])
+            let batch = #"{"jobs": [\#(job)]}"#
+            #expect(try await web.post(batch).json["jobs"] == .array([line]))
+            let properties = AMQPProperties(correlationID: "request", replyTo: web.fleet.mailbox.replyQueue)
+            try await web.fleet.publish([
+                AMQPMessage(
+                    exchange: FleetBroker.enqueueExchange, routingKey: "", properties: properties, body: Array(batch.utf8))
+            ])
+            #expect(try await web.fleet.mailbox.reply("request").document["jobs"] == .array([line]))
+            let arguments = ["enqueue", "--type", "test.work.v1", "--key", "k", "--payload", #"{"text": 5}"#, "--json"]
+            for environment in [web.fleet.place.environment, ["GAIA_URL": web.url, "GAIA_TOKEN": HTTPFleet.token]] {
+                let run = try await Program.run(try Program.gaia, arguments, environment: environment)
+                #expect(run.status == .exited(1), "\(run.output)")
+                #expect(try JSONValue(Array(run.output.utf8)) == line)
+            }
+            let builtIn = try await web.post(#"{"type": "gaia.noop.v1", "key": "k", "payload": {"ms": -1}}"#)
+            #expect(builtIn.isProblem(422, "'ms' must be"), "\(builtIn)")
+            #expect(try await web.fleet.leftover(in: FleetBroker.deadQueue) == 0)
+        }
+    }
+}
