@@ -79,15 +79,15 @@ extension DeadSession {
         }
         var (wave, total) = (first, 0)
         try await store.recordCommand(target.verb("replay"), on: target.name(first.map(\.identity))) {
-        // A replayed job is no longer discarded, so the next query returns other jobs.
-        while !wave.isEmpty {
-            let count = try await run(wave, change)
-            if count == 0 { break }
-            if canary > 0 { try await awaitSuccess(of: wave.map(\.identity), isFirst: total == 0, within: limit) }
-            total += count
-            Progress.shared.show("\(Terminal.grouped(total)) jobs replayed")
-            wave = try await jobs(target, before: begin, atMost: ReplayWaves.size(after: wave.count))
-        }
+            // A replayed job is no longer discarded, so the next query returns other jobs.
+            while !wave.isEmpty {
+                let count = try await run(wave, change)
+                if count == 0 { break }
+                if canary > 0 { try await awaitSuccess(of: wave.map(\.identity), isFirst: total == 0, within: limit) }
+                total += count
+                Progress.shared.show("\(Terminal.grouped(total)) jobs replayed")
+                wave = try await jobs(target, before: begin, atMost: ReplayWaves.size(after: wave.count))
+            }
         }
         Progress.shared.clear()
         Terminal.print("\(Terminal.grouped(total)) jobs replayed")
@@ -224,7 +224,8 @@ extension DeadCommand.Replay {
             $0["state"]?.string == JobState.discarded.rawValue
         }
         guard let job = try JobCommand.only(failed, target) else {
-            throw ProcessFailure(.notFound, "there is no failed job '\(target)'; messages need database.url and amqp.url")
+            throw ProcessFailure(
+                .notFound, "there is no failed job '\(target)'; messages need database.url and amqp.url")
         }
         _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch))
         if canary > 0 {

@@ -162,15 +162,18 @@ struct DeadSession: Sendable {
             return Terminal.print("this would \(what)\(others); to do it, add --yes")
         }
         try await store.recordCommand(target.verb("drop"), on: target.name(jobs + ofMessages)) {
-        if jobs.isEmpty {
-            try await store.noteDeadLetters(.dropped, of: ofMessages)
-            for message in messages { try await broker.acknowledge(message.delivery.tag) }
-            Terminal.print("\(messageCount) deleted")
-        } else {
-            var count = 0
-            for selection in selections(target) where count == 0 { count = try await store.dropDiscarded(selection) }
-            Terminal.print("\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
-        }
+            if jobs.isEmpty {
+                try await store.noteDeadLetters(.dropped, of: ofMessages)
+                for message in messages { try await broker.acknowledge(message.delivery.tag) }
+                Terminal.print("\(messageCount) deleted")
+            } else {
+                var count = 0
+                for selection in selections(target) where count == 0 {
+                    count = try await store.dropDiscarded(selection)
+                }
+                Terminal.print(
+                    "\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
+            }
         }
         if let cancelled { Terminal.print("the dispatcher cancels \(cancelled) downstream") }
     }

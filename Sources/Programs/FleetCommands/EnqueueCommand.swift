@@ -36,9 +36,13 @@ struct EnqueueCommand: AsyncParsableCommand {
     var key: String?
     @Option(name: .long, help: "The payload as JSON, or @FILE; default: {}.")
     var payload: String?
-    @Option(duration: "How long the job waits before it runs; needs a running dispatcher.", in: .zero...JobDocument.delayMax)
+    @Option(
+        duration: "How long the job waits before it runs; needs a running dispatcher.", in: .zero...JobDocument.delayMax
+    )
     var delay: Duration?
-    @Option(name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key"))
+    @Option(
+        name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key")
+    )
     var after: [String] = []
     @OptionGroup(title: "Options of a single job") var options: JobOptions
     @Option(name: .long, help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
@@ -174,7 +178,8 @@ struct EnqueueCommand: AsyncParsableCommand {
         var (invalid, refused): ([InvalidJobDocument], [(job: JobIdentity, isFinal: Bool)]) = ([], [])
         func flush() async throws {
             let start = ContinuousClock.now
-            let outcomes = try await documents.map(\.document).sendAccepted(invalid: invalid, refused: refused, sender.send)
+            let outcomes = try await documents.map(\.document).sendAccepted(
+                invalid: invalid, refused: refused, sender.send)
             defer { documents = [] }
             for ((number, document), outcome) in zip(documents, outcomes) {
                 counts[outcome.status, default: 0] += 1

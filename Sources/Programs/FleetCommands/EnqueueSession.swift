@@ -52,7 +52,8 @@ extension [JobDocument] {
             forGood += dependencies.refuseDependents(of: line)
         }
         for refusal in forGood { reports[refusal.line] = EnqueueReport(status: "invalid", message: refusal.message) }
-        for refusal in refused.flatMap({ dependencies.refuseDependents(of: $0.job) }) where reports[refusal.line] == nil {
+        for refusal in refused.flatMap({ dependencies.refuseDependents(of: $0.job) }) where reports[refusal.line] == nil
+        {
             reports[refusal.line] = EnqueueReport(status: "failed", message: refusal.message)
         }
         var sent = try await send(zip(self, reports).filter { $1 == nil }.map(\.0))[...]

@@ -15,7 +15,8 @@ struct JobCommand: AsyncParsableCommand {
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "List the jobs in the ledger.",
-            discussion: "It does not find jobs that are still only in a queue. Without --key, it can read the whole ledger.")
+            discussion:
+                "It does not find jobs that are still only in a queue. Without --key, it can read the whole ledger.")
 
         @OptionGroup var settings: SettingsOptions
         @Option(name: .long, help: "The start of the key.")
@@ -48,7 +49,10 @@ struct JobCommand: AsyncParsableCommand {
                 if json { return Terminal.print(try Terminal.json(jobs)) }
                 if jobs.isEmpty { return Terminal.print("no jobs found") }
                 let rows = jobs.map {
-                    ["\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt, $0.subject ?? "-"]
+                    [
+                        "\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt,
+                        $0.subject ?? "-",
+                    ]
                 }
                 Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
             }
@@ -167,7 +171,8 @@ extension JobCommand {
                 let named = subsystem.map { JobIdentity(subsystem: $0, key: key) } ?? JobIdentity(key)
                 guard let identity = found ?? named, JobType.isSubsystem(identity.subsystem) else {
                     throw ProcessFailure(
-                        .notFound, "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")
+                        .notFound,
+                        "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")
                 }
                 switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
                 case .requested:
@@ -232,8 +237,11 @@ extension JobCommand {
                         throw ProcessFailure(.notFound, "no job has the key '\(key)'")
                     }
                     return try await store.recordCommand("resolve", on: identity.description) {
-                        guard let state = try await store.resolve(identity, as: resolution, reason: reason) else { return identity }
-                        throw ProcessFailure(.refused, "\(identity) is \(state), not indeterminate; nothing was changed")
+                        guard let state = try await store.resolve(identity, as: resolution, reason: reason) else {
+                            return identity
+                        }
+                        throw ProcessFailure(
+                            .refused, "\(identity) is \(state), not indeterminate; nothing was changed")
                     }
                 }
                 Terminal.print("\(identity): \(decision.rawValue)")

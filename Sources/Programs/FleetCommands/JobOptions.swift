@@ -21,7 +21,8 @@ struct JobOptions: ParsableArguments {
     var subject: String?
 
     var isEmpty: Bool {
-        !urgent && attempts == nil && deadline == nil && [backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
+        !urgent && attempts == nil && deadline == nil
+            && [backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
     }
 
     func apply(to job: inout Job) throws(ProcessFailure) {

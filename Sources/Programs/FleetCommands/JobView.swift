@@ -7,7 +7,9 @@ import FleetStore
 package struct JobView {
     private let members: [String: RawJSON]
 
-    package init(_ record: JobRecord) { self.init(RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))) }
+    package init(_ record: JobRecord) {
+        self.init(RawJSON(unchecked: String(decoding: record.document, as: UTF8.self)))
+    }
 
     init(_ record: RawJSON) { members = Dictionary((record.members ?? []).map { ($0.name, $0.value) }) { $1 } }
 
@@ -35,11 +37,14 @@ package struct JobView {
         if self["urgent"] == "true" { add("priority", "urgent") }
         for (title, name) in [
             ("subject", "subject"), ("producer", "producer"), ("reply to", "reply_to"), ("created", "created_at"),
-            ("not before", "not_before"), ("deadline", "deadline_at"), ("claimed", "claimed_at"), ("finished", "finished_at"),
+            ("not before", "not_before"), ("deadline", "deadline_at"), ("claimed", "claimed_at"),
+            ("finished", "finished_at"),
         ] {
             add(title, members[name]?.plain)
         }
-        add("payload", members["payload"].map { Self.excerpt($0.text) } ?? "hidden; it needs the grant read:\(self["type"])")
+        add(
+            "payload",
+            members["payload"].map { Self.excerpt($0.text) } ?? "hidden; it needs the grant read:\(self["type"])")
         add("output", members["output"].map { Self.excerpt($0.text) })
         if let errors = members["errors"]?.elements, !errors.isEmpty {
             lines.append("  errors")

@@ -32,7 +32,9 @@ struct RemoteSender: JobSender {
         if answer["state"] == nil {
             let report = EnqueueReport(answer: answer)
             guard report.isSafe else { return (report, nil) }
-            guard let record = try await fleet.awaitEnd(of: job, until: end) else { throw FleetClientError.timedOut(job) }
+            guard let record = try await fleet.awaitEnd(of: job, until: end) else {
+                throw FleetClientError.timedOut(job)
+            }
             answer = record
         }
         let state = JobState(rawValue: answer["state"]?.string ?? "") ?? .indeterminate

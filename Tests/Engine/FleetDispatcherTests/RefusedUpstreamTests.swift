@@ -43,7 +43,8 @@ struct RefusedUpstreamTests {
             defer { try? FileManager.default.removeItem(at: file) }
             let run = try await Program.run(
                 try Program.gaia, ["enqueue", "--file", file.path, "--timeout", "5m"],
-                environment: entrance == .command ? web.fleet.place.environment : ["GAIA_URL": web.url, "GAIA_TOKEN": HTTPFleet.token])
+                environment: entrance == .command
+                    ? web.fleet.place.environment : ["GAIA_URL": web.url, "GAIA_TOKEN": HTTPFleet.token])
             var statuses = jobs.map { _ in "accepted" }
             for match in run.output.matches(of: /line (\d+): (\w+):/) {
                 statuses[try #require(Int(match.1)) - 1] = String(match.2)

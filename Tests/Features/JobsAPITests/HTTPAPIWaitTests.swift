@@ -110,7 +110,8 @@ struct HTTPAPIWaitTests {
             let invalid = try await fleet.post(
                 #"{"type": "test.work.v1", "key": "k", "payload": {"text": "a", "number": -1}}"#, "?wait=60")
             #expect(invalid.isProblem(422, "'number' must not be negative"), "\(invalid)")
-            #expect(invalid.json["code"] == .string("invalid_job") && invalid.json["job"]?["status"] == .string("invalid"))
+            #expect(
+                invalid.json["code"] == .string("invalid_job") && invalid.json["job"]?["status"] == .string("invalid"))
             let unknown = try await fleet.post(#"{"type": "test.other.v1", "key": "k", "payload": {}}"#, "?wait=60")
             #expect(unknown.isProblem(422) && unknown.json["code"] == .string("invalid_job"), "\(unknown)")
             // The key can be used again.

@@ -79,7 +79,9 @@ struct JobGrantTests {
                 #expect(try await eve("GET", "/v1/job-records?key=\(name)").json["jobs"] == .array([]))
             }
             #expect(try await eve.post(workJSON(key, "other", Self.later)).status == 202)
-            for path in ["/v1/jobs", "/v1/job-explanations?key=k"] { #expect(try await eve("GET", path).isProblem(403)) }
+            for path in ["/v1/jobs", "/v1/job-explanations?key=k"] {
+                #expect(try await eve("GET", path).isProblem(403))
+            }
             for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "delay_ms": 999999999"#] {
                 #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
             }
@@ -101,7 +103,9 @@ struct JobGrantTests {
             let ended = try await web.post(workJSON("k", "secret", #", "subject": "secret""#), "?wait=60")
             #expect(ended.json["state"] == .string("discarded"), "\(ended)")
             let viewer = Client(web: web, token: try await web.addToken("viewer", "view", "operate"))
-            for path in ["/v1/jobs/test/k", "/v1/jobs?type=test", "/v1/job-records?key=k", "/v1/job-explanations?key=k"] {
+            for path in [
+                "/v1/jobs/test/k", "/v1/jobs?type=test", "/v1/job-records?key=k", "/v1/job-explanations?key=k",
+            ] {
                 let answer = try await viewer("GET", path)
                 #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
                 #expect(try await web.get(path).text.contains("secret"), "\(path)")
@@ -111,7 +115,8 @@ struct JobGrantTests {
             #expect(patched.isProblem(403, "enqueue:test.work.v1"), "\(patched)")
             let replayed = try await viewer("POST", "/v1/jobs/test/k/replay", "{}")
             #expect(replayed.status == 200 && !replayed.text.contains("secret"), "\(replayed)")
-            #expect(try await web.fleet.store.actions(atMost: 5).map(\.outcome) == ["The job was replayed.", "Refused."])
+            #expect(
+                try await web.fleet.store.actions(atMost: 5).map(\.outcome) == ["The job was replayed.", "Refused."])
         }
     }
 
@@ -128,7 +133,8 @@ struct JobGrantTests {
             let properties = AMQPProperties(correlationID: "request", replyTo: web.fleet.mailbox.replyQueue)
             try await web.fleet.publish([
                 AMQPMessage(
-                    exchange: FleetBroker.enqueueExchange, routingKey: "", properties: properties, body: Array(batch.utf8))
+                    exchange: FleetBroker.enqueueExchange, routingKey: "", properties: properties,
+                    body: Array(batch.utf8))
             ])
             #expect(try await web.fleet.mailbox.reply("request").document["jobs"] == .array([line]))
             let arguments = ["enqueue", "--type", "test.work.v1", "--key", "k", "--payload", #"{"text": 5}"#, "--json"]

@@ -175,7 +175,7 @@ private struct Bench {
     /// The settings of a role. A server on which it has no user is left out.
     private func environment(_ role: String, _ part: String) throws -> [String: String] {
         var environment = [
-            "GAIA_API_ALLOW": "127.0.0.1",
+            "GAIA_API_ALLOW": "127.0.0.1"
         ]
         if let user = RestrictedUsers.Role(rawValue: role) { environment["GAIA_AMQP_URL"] = try guarded.url(user) }
         if let part = LedgerRoles.Part(rawValue: part) { environment["GAIA_DATABASE_URL"] = try roles.url(part) }

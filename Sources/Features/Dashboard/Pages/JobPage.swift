@@ -159,7 +159,8 @@ extension DashboardPages {
 
     func cancel() throws -> Action {
         Action(
-            CancelJob(try identity(), reason: "cancelled by \(user.user == nil ? user.name : "an operator")"), in: operations,
+            CancelJob(try identity(), reason: "cancelled by \(user.user == nil ? user.name : "an operator")"),
+            in: operations,
             question: "Cancel this job? It cannot run again under this key.")
     }
 
@@ -184,7 +185,8 @@ extension DashboardPages {
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
-        return Action(ReplayJob(record.identity, payload: payload, token: seenToken), in: operations, question: question)
+        return Action(
+            ReplayJob(record.identity, payload: payload, token: seenToken), in: operations, question: question)
     }
 
     func resolve() throws -> Action {

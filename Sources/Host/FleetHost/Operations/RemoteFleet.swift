@@ -45,7 +45,8 @@ package struct RemoteFleet: Sendable {
     }
 
     /// - Throws: the server's ``Problem``, with its members `job`, `jobs` and `stores`.
-    package func send(_ method: String, _ path: String, body: String? = nil, within limit: Duration = timeout) async throws
+    package func send(_ method: String, _ path: String, body: String? = nil, within limit: Duration = timeout)
+        async throws
         -> RawJSON
     {
         var request = CurlRequest(method: method, url: url + path)
