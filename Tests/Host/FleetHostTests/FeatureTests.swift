@@ -1,4 +1,6 @@
+import AMQPClient
 import AllFeatures
+import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
@@ -130,7 +132,7 @@ struct FeatureTests {
         }
     }
 
-    @Test("If a feature was on and is now off, the dispatcher warns about its tables, and HTTP refuses its jobs")
+    @Test("If a feature was on and is now off, the dispatcher warns about its tables, and HTTP and AMQP refuse its jobs")
     func wasOn() async throws {
         guard let feature = Self.all.first(where: { $0.schema != nil && !$0.jobTypes.isEmpty }) else { return }
         let job = #"{"type": "\#(feature.jobTypes[0].type.name)", "key": "a", "payload": {}}"#
@@ -144,6 +146,16 @@ struct FeatureTests {
                     let many = try await http.send("POST", url + "/v1/jobs", body: #"{"jobs": [\#(job)]}"#)
                     #expect(many.status == 207 && many.text.contains(reason), "\(many)")
                 }
+                let publisher = AMQPPublisher(configuration: place.amqp, publishTimeout: testTimeout, logger: testLogger)
+                async let running: Void = publisher.run()
+                let body = Array(#"{"jobs": [\#(job)]}"#.utf8)
+                let request = AMQPMessage(
+                    exchange: FleetBroker.enqueueExchange, routingKey: "", properties: AMQPProperties(), body: body)
+                #expect(await publisher.publish([request]) == [.confirmed])
+                await publisher.close()
+                try await running
+                let refused = DeadLetter(try await place.take(1, from: FleetBroker.deadQueue)[0])
+                #expect(refused.explanation.contains(reason), "\(refused.explanation)")
             }
         }
     }

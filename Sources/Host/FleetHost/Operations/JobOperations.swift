@@ -322,9 +322,11 @@ package struct ReplayGroup: FleetOperation {
                 .notFound, "there is no group of failed jobs '\(group.prefix(100))'; to see all: gaia dead list")
         }
         try context.settings.features.require(subsystems: [job.identity.subsystem])
+        // Erasing a person does not reach the list of replays. Activity has the user.
+        let actor = context.caller?.user == nil ? context.actor : "a user"
         let now = try await context.store.now()
         let before = cutoff.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0) } ?? now
-        guard try await context.store.startReplay(of: fingerprint, by: context.actor, before: before, atMost: limit)
+        guard try await context.store.startReplay(of: fingerprint, by: actor, before: before, atMost: limit)
         else {
             throw Problem.wrongState("a replay of \(group) is running; wait for its end")
         }
