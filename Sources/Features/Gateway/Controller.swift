@@ -1,3 +1,4 @@
+import FleetModel
 import FleetStore
 import FoundationEssentials
 import Glibc
@@ -14,11 +15,11 @@ final class Controller {
 
     private var process: HAProxyProcess?
     /// What `haproxy.cfg` has, and what that was made from.
-    private var written: (files: ProxyFiles, state: GatewayState, pems: [String: Data])?
-    private var writtenKeys: [APIKey]?
-    private var sentKeys: (worker: Int32, keys: [APIKey])?
+    private var written: (files: ProxyFiles, state: GatewayState, pems: PEMFiles)?
+    private var writtenAccess: GatewayAccess?
+    private var sentAccess: (worker: Int32, access: GatewayAccess)?
     /// The last certificate and public keys that HAProxy could not use.
-    private var rejectedPEMs: [String: Data]?
+    private var rejectedPEMs: PEMFiles?
     private var failedReload: (fingerprint: String, retry: ContinuousClock.Instant)?
     /// The old workers that pass their requests on.
     private var replaced: Set<Int32> = []
@@ -40,23 +41,24 @@ final class Controller {
 
     var hasFiles: Bool { directory.has("haproxy.cfg") }
 
-    /// Returns what failed. A step that fails does not stop the others: a full disk must not keep a removed key valid.
+    /// Returns what failed. A step that fails does not stop the others: a full disk must not keep a removed token valid.
     ///
     /// - Parameter state: nil if the database has not answered yet. Then HAProxy runs with the files that are there.
-    func round(_ state: GatewayState?) async -> [any Error] {
+    func round(_ state: GatewayState?, keys: [PEMFiles.Key]) async -> [any Error] {
         var errors: [any Error] = []
         func step(_ body: () async throws -> Void) async {
             do { try await body() } catch { errors.append(error) }
         }
         failing = nil
-        if let state { await step { try await write(state) } }
+        if let state { await step { try await write(state, keys: keys) } }
         await step {
             if configuration.startsHAProxy, hasFiles { try await keepRunning() }
             if let written { await step { try await reload(to: written.files.fingerprint) } }
             let processes = try await socket.processes()
             guard let worker = processes.worker else { throw GatewayError("HAProxy has no worker; see its log") }
             await step { try await retire(processes.old) }
-            if let state { await step { try await send(state.keys, to: worker) } }
+            if let state { await step { try await send(state.access, to: worker) } }
+            await step { try await endRequests(without: state?.access, in: processes.old + [worker]) }
             let report = try ServerReport(await socket.ask("@!\(worker) show servers state"))
             let servers = state?.servers
             failing = report.failing(of: servers ?? [])
@@ -69,31 +71,30 @@ final class Controller {
 
     // MARK: Files
 
-    private func write(_ state: GatewayState) async throws {
-        if writtenKeys != state.keys {
-            try directory.write("keys.map", state.keys.map(ProxyFiles.line).joined().utf8)
-            writtenKeys = state.keys
+    private func write(_ state: GatewayState, keys: [PEMFiles.Key]) async throws {
+        if writtenAccess != state.access {
+            try directory.write("tokens.map", state.access.lines.joined().utf8)
+            writtenAccess = state.access
         }
-        // A bad renewal of a certificate must not hold back routes and instances.
-        if let written { try await write(state, written.pems) }
-        let settings = configuration.settings
-        var pems: [String: Data] = [:]
-        for path in settings.jwtRSAFiles + settings.jwtECFiles + [settings.tlsFile].compactMap(\.self) {
-            pems[path] = FileManager.default.contents(atPath: path)
-            if pems[path] == nil { throw GatewayError("cannot read \(path); check the settings gateway.…") }
+        // A bad renewal of a certificate must not hold back routes, instances and keys.
+        var pems = PEMFiles(certificate: written?.pems.certificate, keys: keys)
+        if let written { try await write(state, pems == rejectedPEMs ? written.pems : pems) }
+        if let path = configuration.settings.tlsFile {
+            pems.certificate = FileManager.default.contents(atPath: path)
+            if pems.certificate == nil { throw GatewayError("cannot read \(path); check gateway.tls_file") }
         }
         guard pems != rejectedPEMs else { throw Self.rejection }
         try await write(state, pems)
     }
 
     private static let rejection = GatewayError(
-        "HAProxy rejects the new configuration, and has printed why; check gateway.tls_file and the public keys")
+        "HAProxy rejects the new configuration, and has printed why; check gateway.tls_file and jwt.jwks_url")
 
-    private func write(_ state: GatewayState, _ pems: [String: Data]) async throws {
+    private func write(_ state: GatewayState, _ pems: PEMFiles) async throws {
         guard written?.state != state || written?.pems != pems else { return }
         let files = ProxyFiles(configuration, state, pems: pems, account: account)
         if files.fingerprint != written?.files.fingerprint {
-            for content in pems.values { try directory.write(ProxyFiles.name(ofPEM: content), content) }
+            for content in pems.contents { try directory.write(ProxyFiles.name(ofPEM: content), content) }
             guard try await isValid(files.text) else {
                 if pems != written?.pems { rejectedPEMs = pems }
                 throw Self.rejection
@@ -101,7 +102,7 @@ final class Controller {
         }
         try directory.write("haproxy.cfg", files.text.utf8)
         written = (files, state, pems)
-        let used = pems.values.map(ProxyFiles.name)
+        let used = pems.contents.map(ProxyFiles.name)
         try directory.remove { $0 == "candidate" || $0.hasPrefix("copy-") && !used.contains($0) }
     }
 
@@ -120,11 +121,26 @@ final class Controller {
 
     // MARK: The running HAProxy
 
-    private func send(_ keys: [APIKey], to worker: Int32) async throws {
-        guard sentKeys?.worker != worker || sentKeys?.keys != keys else { return }
-        sentKeys = nil
-        try await socket.replace(map: "\(directory.path)/keys.map", with: keys.map(ProxyFiles.line), in: worker)
-        sentKeys = (worker, keys)
+    private func send(_ access: GatewayAccess, to worker: Int32) async throws {
+        guard sentAccess?.worker != worker || sentAccess?.access != access else { return }
+        sentAccess = nil
+        try await socket.replace(map: "\(directory.path)/tokens.map", with: access.lines, in: worker)
+        sentAccess = (worker, access)
+    }
+
+    /// Ends the WebSockets, streams and polls at services whose token is no longer valid. `gaia web` ends its own.
+    private func endRequests(without access: GatewayAccess?, in workers: [Int32]) async throws {
+        var requests = OpenRequests(access: access, now: WallClock.milliseconds / 1_000)
+        // An old worker can exit at any moment, so these answers are not checked.
+        for worker in workers { requests.read(table: try await socket.ask("@!\(worker) \(OpenRequests.question)")) }
+        guard requests.hasEnded else { return }
+        for worker in workers {
+            for _ in 1...OpenRequests.attempts {
+                let commands = requests.commands(sessions: try await socket.ask("@!\(worker) show sess"))
+                if commands.isEmpty { break }
+                for command in commands { _ = try await socket.ask("@!\(worker); \(command)") }
+            }
+        }
     }
 
     private func reload(to fingerprint: String) async throws {

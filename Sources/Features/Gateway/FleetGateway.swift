@@ -1,5 +1,7 @@
 import FleetModel
 import FleetStore
+import FleetWeb
+import FoundationEssentials
 import Logging
 import PostgresClient
 import ServiceLifecycle
@@ -10,9 +12,9 @@ import Synchronization
 /// Keeps an HAProxy configured from the database. No request passes through this process. `haproxy.cfg` has the rules for requests.
 ///
 /// ```
-///                          ┌─ ProxyFiles ───▶ files ─▶ reload ─┐  routes, certificates
+///                          ┌─ ProxyFiles ───▶ files ─▶ reload ─┐  routes, certificates, keys for JWTs
 ///  PostgreSQL ─▶ Controller┤                                   ├─▶ HAProxy
-///       ▲                  └─ ServerReport ─▶ MasterSocket ────┘  instances, keys, limits
+///       ▲                  └─ ServerReport ─▶ MasterSocket ────┘  instances, tokens, limits
 ///       └───────────────────── failing instances ─────────────────────┘
 /// ```
 ///
@@ -20,6 +22,7 @@ import Synchronization
 package final class Gateway: Service {
     private let configuration: GatewayConfiguration
     private let pool: PostgresPool
+    private let keys: JWTKeys
     private let logger: Logger
     private let onReady: @Sendable () -> Void
     private let shared = Mutex(Shared())
@@ -38,6 +41,7 @@ package final class Gateway: Service {
 
     package init(_ configuration: GatewayConfiguration, logger: Logger, onReady: @escaping @Sendable () -> Void) {
         (self.configuration, self.logger, self.onReady) = (configuration, logger, onReady)
+        keys = JWTKeys(configuration.jwt, logger: logger)
         var database = configuration.database
         database.poolSize = 1
         database.retriesFirstLogin = true
@@ -59,9 +63,10 @@ package final class Gateway: Service {
         try await withThrowingTaskGroup(of: Void.self) { group in
             defer { group.cancelAll() }
             group.addTask { await self.logFailure { try await self.pool.run() } }
+            group.addTask { await self.keys.run() }
             if !controller.hasFiles {
                 try await store.awaitReady(
-                    configuration.database, schemas: [.engine, .gateway], limit: configuration.startWait, logger: logger
+                    configuration.database, schemas: [.engine, .web, .gateway], limit: configuration.startWait, logger: logger
                 )
             }
             group.addTask { await self.logFailure { try await listener.run() } }
@@ -76,13 +81,16 @@ package final class Gateway: Service {
     }
 
     private func control(_ controller: Controller) async throws {
-        // Old files can have keys that were removed since, so the database gets a moment to answer.
+        // Without the public keys, a running HAProxy would refuse its users for a moment.
+        do { try await keys.refresh() } catch { logger.warning("JWTs are refused until jwt.jwks_url answers: \(error)") }
+        // Old files can have tokens that were removed since, so the database gets a moment to answer.
         await roundDue.wait(atMost: Self.readInterval)
         var isReady = false
         while !Task.isShuttingDownGracefully, !Task.isCancelled {
             let state = shared.withLock { $0.state }
             if state != nil || controller.hasFiles {
-                let errors = await controller.round(state)
+                let pems = keys.publicKeys.map { PEMFiles.Key(algorithm: $0.algorithm, content: Data($0.pem.utf8)) }
+                let errors = await controller.round(state, keys: pems)
                 let failing = controller.failing
                 if let error = errors.first, !isReady, failing == nil, configuration.startsHAProxy {
                     try await controller.stop()
@@ -107,7 +115,7 @@ package final class Gateway: Service {
             do {
                 let version = try await store.gatewayVersion()
                 if version != known {
-                    let state = try await store.gatewayState()
+                    let state = try await store.gatewayState(withAccess: true)
                     shared.withLock { $0.state = state }
                     known = version
                     roundDue.notify()

@@ -1,3 +1,4 @@
+import FleetWeb
 import PostgresClient
 
 /// What a gateway needs besides the state in the database.
@@ -8,21 +9,18 @@ package struct GatewayConfiguration: Sendable {
     /// `HOST:PORT`.
     package let listen: String
     package var statsListen: String?
-    /// The bearer token for `/gateway/…` of `gaia web`.
-    let webToken: String
-    package var jwtSecret: String?
-    /// The ``BehindGateway/gatewayPaths`` of all features.
-    package var featurePaths: [String] = []
+    /// With the secrets read from their files.
+    let jwt: JWTSettings
     package var traceRatio = 1.0
     package var startWait: Duration = .seconds(60)
     /// For `gaia up`: HAProxy prints nothing, and ends with this process even if that is killed.
     package var isEmbedded = false
 
     package init(
-        name: String, settings: GatewaySettings, database: PostgresConfiguration, listen: String, webToken: String
+        name: String, settings: GatewaySettings, database: PostgresConfiguration, listen: String, jwt: JWTSettings
     ) {
         (self.name, self.settings, self.database) = (name, settings, database)
-        (self.listen, self.webToken) = (listen, webToken)
+        (self.listen, self.jwt) = (listen, jwt)
     }
 
     var scheme: String { settings.tlsFile == nil ? "http" : "https" }

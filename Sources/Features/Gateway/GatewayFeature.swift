@@ -8,18 +8,27 @@ import FleetStore
 import FleetWeb
 import ServiceLifecycle
 
-/// A feature that has routes for the clients of a gateway.
-package protocol BehindGateway: Feature {
-    /// For each name, a gateway passes the requests for `/api/NAME/…` on to `/gateway/NAME/…` of `gaia web`.
-    var gatewayPaths: [String] { get }
-}
-
 /// The service registry, and HAProxy in front of services and jobs.
 package struct GatewayFeature: Feature {
     package let name = "gateway"
     package let schema: Schema? = .gateway
     package let settings: [any SettingGroup.Type] = [RegistrySettings.self, GatewaySettings.self]
-    package let registersServices = true
+    package let grants = [
+        GrantKind(
+            "route", scope: "ROUTE", help: "Use the gateway's route with this prefix, such as /api/chat or HOST/api/chat.",
+            flaw: { scope in
+                let (host, path) = (scope.prefix { $0 != "/" }, scope.drop { $0 != "/" })
+                let isPlain = scope.allSatisfy { ServiceInstance.isInName($0) || "/~".contains($0) }
+                return isPlain && host == host.lowercased() && (path == "/" || path.last ?? "/" != "/")
+                    ? nil : "write the route as 'gaia route list' shows it, such as route:/api/chat, or route:*"
+            }),
+        GrantKind(
+            "service", scope: "NAME", help: "Register instances of this service, and read the registry.",
+            flaw: { name in
+                if name.hasPrefix(ServiceInstance.reservedPrefix) { return ServiceInstance.reservedRule }
+                return ServiceInstance.isService(name) ? nil : ServiceInstance.serviceRule
+            }),
+    ]
 
     package init() {}
 
@@ -34,7 +43,7 @@ package struct GatewayFeature: Feature {
     }
 
     package var commands: [any ParsableCommand.Type] {
-        [GatewayCommand.self, ServiceCommand.self, RouteCommand.self, KeyCommand.self]
+        [GatewayCommand.self, ServiceCommand.self, RouteCommand.self]
     }
 
     package func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty] {
@@ -51,7 +60,7 @@ package struct GatewayFeature: Feature {
             return []
         }
         var configuration = try await fleet.settings.gateway(
-            name: nil, listen: HAProxyProcess.freeAddress(), token: fleet.token)
+            name: nil, listen: HAProxyProcess.freeAddress(), jwt: fleet.jwt)
         if configuration.statsListen == nil { configuration.statsListen = try await HAProxyProcess.freeAddress() }
         configuration.isEmbedded = true
         return try fleet.settings.gatewayServices(configuration, fleet.monitor) { [url = configuration.url] in

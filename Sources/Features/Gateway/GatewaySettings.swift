@@ -8,17 +8,15 @@ package struct GatewaySettings: SettingGroup {
     package var directory: String?
     package var socket: String?
     package var connectionsMax = 9_500
+    package var addressConnectionsMax = 2_000
+    package var clientRequestsMax = 1_000
+    package var strangerRequestsMax = 200
     package var bodyBytesMax = 4 << 20
     package var requestTimeout: Duration = .seconds(10)
     package var silenceTimeout: Duration = .seconds(120)
     package var drainTimeout: Duration = .seconds(20)
     package var logsRequests = true
     package var tlsFile: String?
-    package var jwtSecretFile: String?
-    package var jwtRSAFiles: [String] = []
-    package var jwtECFiles: [String] = []
-    package var jwtAudience = "gaia"
-    package var userRate = 50
 
     package init() {}
 
@@ -54,6 +52,15 @@ package struct GatewaySettings: SettingGroup {
         .number(
             "gateway.connections", \.connectionsMax, 1...1_000_000,
             "The maximum number of connections from clients. Each needs two file descriptors."),
+        .number(
+            "gateway.address_connections", \.addressConnectionsMax, 1...1_000_000,
+            "The maximum number of connections from one address. Raise it if a load balancer is in front."),
+        .number(
+            "gateway.client_requests", \.clientRequestsMax, 1...1_000_000,
+            "How many requests, streams and WebSockets one token or user can have open."),
+        .number(
+            "gateway.stranger_requests", \.strangerRequestsMax, 1...1_000_000,
+            "How many of them one address can have open without a token, on public routes."),
         .number("gateway.body_bytes", \.bodyBytesMax, 16_384...1_073_741_824, "The largest request body."),
         .duration(
             "gateway.request_ms", \.requestTimeout, 100...600_000, "How long the head of a request can take to arrive."),
@@ -67,19 +74,6 @@ package struct GatewaySettings: SettingGroup {
         .file(
             "gateway.tls_file", \.tlsFile, example: "/run/secrets/gateway.pem",
             "A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2."),
-        .file(
-            "gateway.jwt_secret_file", \.jwtSecretFile, example: "/run/secrets/gateway-jwt-secret",
-            "A file with the secret for HS256 tokens of users, at least 32 characters."),
-        .list(
-            "gateway.jwt_rsa_files", \.jwtRSAFiles, example: "[/etc/gaia/rsa.pem]",
-            "PEM files with public keys for RS256 tokens."),
-        .list(
-            "gateway.jwt_ec_files", \.jwtECFiles, example: "[/etc/gaia/ec.pem]",
-            "PEM files with public keys for ES256 tokens."),
-        .value("gateway.jwt_audience", \.jwtAudience, fallback: "gaia", "What a token must have in its claim 'aud'.") {
-            try word($0)
-        },
-        .number("gateway.user_rate", \.userRate, 1...1_000_000, "Requests per second for each user with a token."),
     ]
 
     /// Other characters can have a meaning in HAProxy's configuration.

@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import FleetWeb
 import FoundationEssentials
 import PostgresClient
 
@@ -11,6 +12,8 @@ package struct GatewayRoute: Sendable, Hashable {
         case job(String)
         /// The rest of the path names the job's type. These types (with a dot) and subsystems (without) are allowed.
         case jobs([String])
+        /// This path of `gaia web` replaces the prefix.
+        case web(String)
     }
 
     /// In lower case, without a port. Nil for any host.
@@ -20,7 +23,7 @@ package struct GatewayRoute: Sendable, Hashable {
     package var target: Target
     /// How long a request waits for its job, in whole seconds up to 300.
     package var wait: Duration
-    /// Whether requests need no key or token. Only a route to a service can be public.
+    /// Whether requests need no token. A route to jobs cannot be public.
     package var isPublic: Bool
     package var stripsPrefix: Bool
     /// What HAProxy requests to check an instance. If nil, it only connects.
@@ -35,9 +38,30 @@ package struct GatewayRoute: Sendable, Hashable {
     }
 }
 
+extension GatewayRoute {
+    /// `HOST/PREFIX`, or only the prefix.
+    var name: String { (host ?? "") + prefix }
+    /// It covers only this route: not one with a longer prefix, nor that of another host.
+    var grant: Grant { Grant("route", name) }
+    var service: String? { if case .service(let name) = target { name } else { nil } }
+    /// Whether browsers can sign in on its host. No service is reachable there, because its scripts would have the origin of the pages.
+    var servesPages: Bool { prefix == "/" && target == .web("/") }
+
+    /// The types and subsystems that it runs.
+    var jobs: [String] {
+        switch target {
+        case .job(let type): [type]
+        case .jobs(let allowed): allowed
+        case .service, .web: []
+        }
+    }
+
+    func runs(_ type: JobType) -> Bool { jobs.contains("\(type)") || jobs.contains(type.subsystem) }
+}
+
 extension GatewayRoute: Decodable {
     private struct Row: Decodable {
-        let host, service, job, healthPath: String?
+        let host, service, job, web, healthPath: String?
         let prefix: String
         let jobs: [String]?
         let wait: Int
@@ -46,30 +70,35 @@ extension GatewayRoute: Decodable {
 
     package init(from decoder: any Decoder) throws {
         let row = try Row(from: decoder)
+        let targets = [row.service.map(Target.service), row.job.map(Target.job), row.web.map(Target.web)]
         self.init(
-            host: row.host, prefix: row.prefix,
-            target: row.service.map(Target.service) ?? row.job.map(Target.job) ?? Target.jobs(row.jobs ?? []),
+            host: row.host, prefix: row.prefix, target: targets.compactMap(\.self).first ?? .jobs(row.jobs ?? []),
             wait: .seconds(row.wait), isPublic: row.isPublic, stripsPrefix: row.stripsPrefix, healthPath: row.healthPath
         )
     }
 }
 
-/// A key for clients of the gateway.
-package struct APIKey: Sendable, Hashable, Decodable {
-    package var id: Int64
-    /// The SHA-256 of the whole key, in lower-case hexadecimal.
-    package var hash: String
-    /// Without `key:`. Several keys can have the same principal.
-    package var principal: String
-    /// Nil for no limit.
-    package var ratePerSecond, quotaPerDay: Int?
+/// Who can use a gateway. Times are seconds since 1970.
+struct GatewayAccess: Sendable, Equatable, Decodable {
+    /// A secret of a token. The sessions of pages are left out.
+    struct Secret: Sendable, Equatable, Decodable {
+        let hash, principal: String
+        /// 0 for no limit.
+        let rate, quota: Int64
+        let end: Int64
+        /// Those for routes, each after a space.
+        let grants: String
+    }
 
-    /// Each key begins with this.
-    package static let prefix = "gk_"
+    /// By a stamp, which changes with the secret and its grants.
+    var secrets: [String: Secret] = [:]
+    /// When users were revoked, by the hashes of their names.
+    var revoked: [String: Int64] = [:]
 
-    package init(id: Int64, hash: String, principal: String, ratePerSecond: Int? = nil, quotaPerDay: Int? = nil) {
-        (self.id, self.hash, self.principal) = (id, hash, principal)
-        (self.ratePerSecond, self.quotaPerDay) = (ratePerSecond, quotaPerDay)
+    /// The lines of `tokens.map`.
+    var lines: [String] {
+        secrets.map { "\($1.hash.uppercased()) \($1.principal);\($1.rate);\($1.quota);\($1.end);\($0);\($1.grants)\n" }
+            + revoked.map { "\($0.uppercased()).user \($1)\n" }
     }
 }
 
@@ -77,14 +106,10 @@ package struct APIKey: Sendable, Hashable, Decodable {
 package struct GatewayState: Sendable, Equatable, Decodable {
     package var routes: [GatewayRoute]
     package var instances: [ServiceInstance]
-    package var keys: [APIKey]
-
-    package init(routes: [GatewayRoute] = [], instances: [ServiceInstance] = [], keys: [APIKey] = []) {
-        (self.routes, self.instances, self.keys) = (routes, instances, keys)
-    }
+    var access: GatewayAccess
 }
 
-/// An instance, a route or a key violates a constraint of its table. The description says what is allowed.
+/// An instance or a route violates a constraint of its table. The description says what is allowed.
 package struct InvalidEntry: Error, Sendable, CustomStringConvertible {
     package let description: String
 
@@ -106,22 +131,22 @@ package struct InvalidEntry: Error, Sendable, CustomStringConvertible {
         "route_wait": "the wait must be from 0 to 300 seconds",
         "route_health": "write the health path like /healthz: at most 200 letters, digits and / _ . ~ -",
         "route_public": "a route to jobs cannot be public, because each job belongs to a principal",
-        "key_principal":
-            "a principal must begin with a letter or digit, and have at most 64 letters, digits and _ . @ -",
-        "key_rate": "the rate must be from 1 to 1000000 requests per second",
-        "key_quota": "the quota must be from 1 to 1000000000 requests per day",
+        "route_web": "write the path of gaia web like /memories, without a slash at the end",
+        "route_pages": "the pages need a host name of their own, which no service shares; add --host NAME",
+        "instance_owner": "this token was removed; register with another",
     ]
 }
 
 extension FleetStore {
-    /// Is notified when routes, keys, instances or the gateways' checks change. Heartbeats do not notify it.
+    /// Is notified when routes, tokens, instances or the gateways' checks change. Heartbeats do not notify it.
     package static let gatewayChannel = "gaia_gateway"
 
     /// Changes whenever ``gatewayChannel`` is notified. Read it before the state.
     package func gatewayVersion() async throws -> Int64 { try await pool.execute(SQL.gatewayVersion).single().get(0) }
 
-    package func gatewayState() async throws -> GatewayState {
-        let document: String = try await pool.execute(SQL.gatewayState).single().get(0)
+    /// - Parameter withAccess: whether to read tokens and revoked users too.
+    package func gatewayState(withAccess: Bool = false) async throws -> GatewayState {
+        let document: String = try await pool.execute(SQL.gatewayState, [.bool(withAccess)]).single().get(0)
         return try JSONDecoder().decode(GatewayState.self, from: Data(document.utf8))
     }
 
@@ -131,9 +156,10 @@ extension FleetStore {
     package func putRoute(_ route: GatewayRoute) async throws {
         var values: [PostgresValue] = [.text(route.host ?? ""), .text(route.prefix)]
         switch route.target {
-        case .service(let name): values += [.text(name), .null, .null]
-        case .job(let type): values += [.null, .text(type), .null]
-        case .jobs(let allowed): values += [.null, .null, .textArray(allowed)]
+        case .service(let name): values += [.text(name), .null, .null, .null]
+        case .job(let type): values += [.null, .text(type), .null, .null]
+        case .jobs(let allowed): values += [.null, .null, .textArray(allowed), .null]
+        case .web(let path): values += [.null, .null, .null, .text(path)]
         }
         values += [
             .int32(Int32(clamping: route.wait.components.seconds)), .bool(route.isPublic), .bool(route.stripsPrefix),
@@ -146,23 +172,6 @@ extension FleetStore {
     @discardableResult
     package func removeRoute(host: String? = nil, prefix: String) async throws -> Bool {
         try await pool.execute(SQL.routeRemove, [.text(host ?? ""), .text(prefix)]).affectedRows > 0
-    }
-
-    /// Adds a key, or changes the one with this hash. Returns its id.
-    ///
-    /// - Throws: ``InvalidEntry``.
-    @discardableResult
-    package func putKey(
-        hash: String, principal: String, ratePerSecond: Int? = nil, quotaPerDay: Int? = nil
-    ) async throws -> Int64 {
-        try await constrained(SQL.keyPut, [.text(hash), .text(principal), .limit(ratePerSecond), .limit(quotaPerDay)])
-            .single().get(0)
-    }
-
-    /// - Returns: false if there is no such key.
-    @discardableResult
-    package func removeKey(id: Int64) async throws -> Bool {
-        try await pool.execute(SQL.keyRemove, [.int64(id)]).affectedRows > 0
     }
 
     func constrained(_ statement: PostgresStatement, _ values: [PostgresValue]) async throws -> PostgresRows {

@@ -21,9 +21,9 @@ struct MasterSocket {
     let path: String
 
     private static let timeout = TimeAmount.seconds(20)
-    private static let answerBytesMax = 16 << 20
-    /// A command must fit into HAProxy's buffer of 16 KB, and the line of a key has at most 180 bytes.
-    private static let linesPerCommand = 80
+    private static let answerBytesMax = 256 << 20
+    /// A command must fit into HAProxy's buffer of 16 KB.
+    private static let commandBytesMax = 14_000
 
     func ask(_ text: String) async throws -> String {
         let connection: NIOAsyncChannel<ByteBuffer, ByteBuffer>
@@ -85,10 +85,12 @@ struct MasterSocket {
     /// Requests see either the old map or the new one.
     func replace(map: String, with lines: [String], in worker: Int32) async throws {
         let version = try await run(.init("prepare map \(map)", ["New version created"]), in: worker).filter(\.isNumber)
-        for start in stride(from: 0, to: lines.count, by: Self.linesPerCommand) {
-            let part = lines[start...].prefix(Self.linesPerCommand).joined()
-            try await run(.init("add map @\(version) \(map) <<\n\(part)"), in: worker)
+        var parts: [String] = []
+        for line in lines {
+            if parts.last.map({ $0.utf8.count + line.utf8.count > Self.commandBytesMax }) ?? true { parts.append("") }
+            parts[parts.count - 1] += line
         }
+        for part in parts { try await run(.init("add map @\(version) \(map) <<\n\(part)"), in: worker) }
         try await run(.init("commit map @\(version) \(map)"), in: worker)
     }
 }

@@ -17,7 +17,7 @@ extension GatewayError: ExitStatusError {
 struct GatewayCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "gateway",
-        abstract: "Run HAProxy as the entrance to services and jobs, with the routes and keys from the database.",
+        abstract: "Run HAProxy as the entrance to services and jobs, with the routes and tokens from the database.",
         discussion: """
             HAProxy listens on gateway.listen (default \(GatewaySettings.listenDefault)). It goes on if this process is killed \
             or the database is unreachable. On SIGTERM it drains and stops, unless you run it yourself (gateway.socket).
@@ -30,12 +30,7 @@ struct GatewayCommand: AsyncParsableCommand {
     func run() async throws {
         try await report {
             let loaded = try settings.load()
-            let http = try loaded.settings(HTTPSettings.self)
-            guard let token = try loaded.bearerToken("http", http.token, http.tokenFile) else {
-                throw ConfigurationError(
-                    "gaia gateway needs the token of gaia web: set http.token (GAIA_HTTP_TOKEN) or http.token_file")
-            }
-            let configuration = try loaded.gateway(name: name, listen: GatewaySettings.listenDefault, token: token)
+            let configuration = try loaded.gateway(name: name, listen: GatewaySettings.listenDefault, jwt: loaded.jwt())
             let (registry, monitor) = (MetricsRegistry(), HealthMonitor())
             let services = try loaded.gatewayServices(configuration, monitor) {
                 monitor.stage = .serving
@@ -49,7 +44,7 @@ struct GatewayCommand: AsyncParsableCommand {
 
 extension FleetConfiguration {
     /// - Parameter listen: used if `gateway.listen` is not set.
-    func gateway(name: String?, listen: String, token: BearerToken) throws -> GatewayConfiguration {
+    func gateway(name: String?, listen: String, jwt: JWTSettings) throws -> GatewayConfiguration {
         func bindable(_ key: String, _ text: String) throws -> String {
             guard try address(key, text).port > 0 else {
                 throw ConfigurationError(key, "HAProxy needs a port other than 0")
@@ -64,14 +59,8 @@ extension FleetConfiguration {
         }
         var configuration = try GatewayConfiguration(
             name: name, settings: settings, database: database(name),
-            listen: bindable("gateway.listen", settings.listen ?? listen), webToken: token.signer.mac("gateway"))
+            listen: bindable("gateway.listen", settings.listen ?? listen), jwt: jwt)
         configuration.statsListen = try settings.statsListen.map { try bindable("gateway.stats_listen", $0) }
-        configuration.jwtSecret = try secret("gateway", nil, settings.jwtSecretFile, named: "jwt_secret")
-        if let secret = configuration.jwtSecret, secret.utf8.count < 32 {
-            throw ConfigurationError(
-                "gateway.jwt_secret_file", "it needs at least 32 characters; try: openssl rand -hex 32")
-        }
-        configuration.featurePaths = features.on.flatMap { ($0 as? any BehindGateway)?.gatewayPaths ?? [] }
         configuration.traceRatio = traceRatio
         configuration.startWait = shared.startWait
         return configuration

@@ -1,23 +1,25 @@
--- The service registry, and the routes and keys of the gateway.
+-- The service registry, and the routes of the gateway.
 
 -- name: instancePut
--- Registers an instance or renews its lease. No row: the service or the registry is full. Requests at the same moment do not see
--- each other, so each can exceed a limit by one.
--- $1 service, $2 name, $3 address, $4 port, $5 weight, $6 state, $7 metadata, $8 ttl in ms, $9 limit of a service, $10 limit of all
-insert into gaia.instance as i (service, name, address, port, weight, state, metadata, ttl)
-select $1, $2, $3::text::inet, $4, $5, $6, $7::text::jsonb, $8 * interval '1 millisecond'
+-- Registers an instance or renews its lease. No row: the service, the token or the registry has too many. Requests at the same
+-- moment do not see each other, so each can exceed a limit by one.
+-- $1 service, $2 name, $3 address, $4 port, $5 weight, $6 state, $7 metadata, $8 ttl in ms, $9 limit of a service or token,
+-- $10 limit of all, $11 the token's principal
+insert into gaia.instance as i (service, name, address, port, weight, state, metadata, ttl, owner)
+select $1, $2, $3::text::inet, $4, $5, $6, $7::text::jsonb, $8 * interval '1 millisecond', $11::text
 where $1 like 'gaia-%'
    or exists (select from gaia.instance where service = $1 and name = $2)
-   or (select count(*) filter (where service = $1) < $9 and count(*) < $10 from gaia.instance where service not like 'gaia-%')
+   or (select count(*) filter (where service = $1) < $9 and count(*) filter (where owner = $11::text) < $9 and count(*) < $10
+       from gaia.instance where service not like 'gaia-%')
 on conflict (service, name) do update
 set address = excluded.address, port = excluded.port, weight = excluded.weight, state = excluded.state,
-    metadata = excluded.metadata, ttl = excluded.ttl, renewed_at = now(),
+    metadata = excluded.metadata, ttl = excluded.ttl, owner = excluded.owner, renewed_at = now(),
     since = case when i.renewed_at + i.ttl < now() then now() else i.since end
 returning true;
 
 -- name: instanceRemove
--- $1 service, $2 name
-delete from gaia.instance where service = $1 and name = $2;
+-- $1 service, $2 name, or null for all
+delete from gaia.instance where service = $1 and name = coalesce($2::text, name);
 
 -- name: instanceList
 -- All instances. One is failing only if all gateways say so: a single gateway can have a fault of its own.
@@ -29,16 +31,19 @@ from gaia.instance
 order by service, name;
 
 -- name: instanceExpire
--- Removes instances whose lease has ended, or marks them doubtful. docs/registry.md explains the rules. Returns both lists, and the
--- milliseconds until the next lease ends.
+-- Removes instances whose lease has ended or whose token can no longer register them, or marks them doubtful. docs/registry.md
+-- explains the rules. Returns both lists, and the milliseconds until the next lease ends.
 -- $1 term, $2 how long a doubtful instance is kept, in ms
-with expired as materialized (
-    select * from gaia.instance
-    where renewed_at + ttl < now() and exists (select from gaia.leader where term = $1)
+with disowned as materialized (
+    select i.service, i.name, i.owner from gaia.instance i join gaia.token t on t.principal = i.owner
+    where t.expires_at <= now() or not t.grants && array['*', 'service:*', 'service:' || i.service collate "default"]
+), expired as materialized (
+    select *, (service, name, owner) in (table disowned) as is_disowned from gaia.instance
+    where (renewed_at + ttl < now() or (service, name, owner) in (table disowned)) and exists (select from gaia.leader where term = $1)
 ), judged as materialized (
     select service, name, renewed_at,
         case
-            when state = 'draining' then false
+            when state = 'draining' or is_disowned then false
             -- Silence proves nothing unless some gaia web could have recorded a heartbeat during a whole lease.
             when service not like 'gaia-%' and not exists (
                 select from gaia.instance w
@@ -76,44 +81,47 @@ on conflict (gateway) do update set failing = excluded.failing, expires_at = exc
 select version from gaia.gateway_version;
 
 -- name: gatewayState
--- Routes, instances and keys. It is one statement, so that they are from one moment.
+-- It is one statement, so that all is from one moment. A route has only some characters, and a line must fit into HAProxy's buffer.
+-- $1 whether to read tokens and revoked users
 select json_build_object(
     'routes', array(
         select json_build_object(
-            'host', nullif(host, ''), 'prefix', prefix, 'service', service, 'job', job, 'jobs', jobs, 'wait', wait_seconds,
-            'isPublic', is_public, 'stripsPrefix', strips_prefix, 'healthPath', health_path)
+            'host', nullif(host, ''), 'prefix', prefix, 'service', service, 'job', job, 'jobs', jobs, 'web', web,
+            'wait', wait_seconds, 'isPublic', is_public, 'stripsPrefix', strips_prefix, 'healthPath', health_path)
         from gaia.route order by host, prefix),
     'instances', array(
         select json_build_object(
             'service', service, 'name', name, 'address', host(address), 'port', port, 'weight', weight, 'state', state,
             'metadata', json_build_object())
         from gaia.instance order by service, name),
-    'keys', array(
-        select json_build_object(
-            'id', id, 'hash', hash, 'principal', principal, 'ratePerSecond', rate_per_second, 'quotaPerDay', quota_per_day)
-        from gaia.api_key order by id))::text;
+    'access', json_build_object(
+        'secrets', (
+            select coalesce(json_object_agg(left(encode(sha256(convert_to(s.hash || g.grants, 'UTF8')), 'hex'), 16), json_build_object(
+                'hash', s.hash, 'principal', t.principal, 'rate', coalesce(t.rate, 0), 'quota', coalesce(t.quota, 0),
+                'end', coalesce(floor(extract(epoch from least(s.expires_at, t.expires_at)))::int8, 99999999999),
+                'grants', g.grants)), '{}')
+            from gaia.token_secret s join gaia.token t on t.id = s.token_id, lateral (
+                select coalesce(string_agg(' ' || held, '' order by held), '') as grants
+                from (
+                    select held, sum(length(held) + 1) over (order by held) as bytes
+                    from unnest(t.grants) held where held ~ '^(\*|route:[A-Za-z0-9_.~/*-]+)$') routes
+                where bytes <= 12000) g
+            where $1 and not s.is_session),
+        'revoked', (
+            select coalesce(json_object_agg(hash, floor(extract(epoch from revoked_at))::int8), '{}')
+            from gaia.revoked_user where $1)))::text;
 
 -- name: routePut
 -- The same route again writes nothing, because each write makes all gateways read the routes again.
--- $1 host or empty, $2 prefix, $3 service, $4 job, $5 jobs, $6 wait in seconds, $7 public, $8 strips the prefix, $9 health path
-insert into gaia.route as r (host, prefix, service, job, jobs, wait_seconds, is_public, strips_prefix, health_path)
-values ($1, $2, $3::text, $4::text, $5::text[], $6, $7, $8, $9::text)
+-- $1 host or empty, $2 prefix, $3 service, $4 job, $5 jobs, $6 path of gaia web, $7 wait in seconds, $8 public,
+-- $9 strips the prefix, $10 health path
+insert into gaia.route as r (host, prefix, service, job, jobs, web, wait_seconds, is_public, strips_prefix, health_path)
+values ($1, $2, $3::text, $4::text, $5::text[], $6::text, $7, $8, $9, $10::text)
 on conflict (host, prefix) do update
-set service = excluded.service, job = excluded.job, jobs = excluded.jobs, wait_seconds = excluded.wait_seconds,
+set service = excluded.service, job = excluded.job, jobs = excluded.jobs, web = excluded.web, wait_seconds = excluded.wait_seconds,
     is_public = excluded.is_public, strips_prefix = excluded.strips_prefix, health_path = excluded.health_path
 where r is distinct from excluded;
 
 -- name: routeRemove
 -- $1 host or empty, $2 prefix
 delete from gaia.route where host = $1 and prefix = $2;
-
--- name: keyPut
--- $1 hash, $2 principal, $3 requests per second, $4 requests per day
-insert into gaia.api_key (hash, principal, rate_per_second, quota_per_day) values ($1, $2, $3::int8, $4::int8)
-on conflict (hash) do update
-set principal = excluded.principal, rate_per_second = excluded.rate_per_second, quota_per_day = excluded.quota_per_day
-returning id;
-
--- name: keyRemove
--- $1 id
-delete from gaia.api_key where id = $1;

@@ -19,7 +19,6 @@ final class RegistryAPI: Sendable {
 
     private let store: FleetStore
     private let settings: RegistrySettings
-    private let watchersMax: Int
     /// By the name of the service; nil for the list of all.
     private let documents: CachedRead<[String?: Document]>
     private let watchers = Mutex<[ObjectIdentifier: AsyncSignal]>([:])
@@ -34,8 +33,8 @@ final class RegistryAPI: Sendable {
     private static let ttlRange = 1_000...300_000
     private static let ttlDefault = 15_000
 
-    init(store: FleetStore, settings: RegistrySettings, watchersMax: Int) {
-        (self.store, self.settings, self.watchersMax) = (store, settings, watchersMax)
+    init(store: FleetStore, settings: RegistrySettings) {
+        (self.store, self.settings) = (store, settings)
         documents = CachedRead {
             let services = try await retryingOnce { try await store.services() }
             let texts = services.map(Self.text)
@@ -48,14 +47,16 @@ final class RegistryAPI: Sendable {
     }
 
     var routes: RouteGroup {
-        RouteGroup(
-            "/v1/services", credential: .either, alwaysReadsSmallBodies: true,
-            [
-                Route(.get, query: ["wait"]) { try await self.show(nil, $0) },
-                Route(.get, "{service}", query: ["wait"]) { try await self.show(Self.service($0), $0) },
-                Route(.put, "{service}/{instance}") { try await self.put(Self.service($0), Self.name($0), $0) },
-                Route(.delete, "{service}/{instance}") { try await self.remove(Self.service($0), Self.name($0), $0) },
-            ])
+        let (reads, writes) = (Need.scoped("service", "view"), Need.scoped("service"))
+        let all = [
+            Route(.get, needs: reads, query: ["wait"]) { try await self.show(nil, $0) },
+            Route(.get, "{service}", needs: reads, query: ["wait"]) { try await self.show(Self.service($0), $0) },
+            Route(.put, "{service}/{instance}", needs: writes) { try await self.put(Self.service($0), Self.name($0), $0) },
+            Route(.delete, "{service}/{instance}", needs: writes) {
+                try await self.remove(Self.service($0), Self.name($0), $0)
+            },
+        ]
+        return RouteGroup("/v1/services", all)
     }
 
     private static func service(_ call: HTTPCall) throws(Problem) -> String {
@@ -82,7 +83,7 @@ final class RegistryAPI: Sendable {
             let instance = try instance(service, name, fields)
             let isStored = try await retryingOnce {
                 try await store.putInstance(
-                    instance, ttl: .milliseconds(ttl), serviceMax: settings.serviceInstancesMax,
+                    instance, ttl: .milliseconds(ttl), owner: call.caller.principal, serviceMax: settings.serviceInstancesMax,
                     totalMax: settings.instancesMax)
             }
             guard isStored else {
@@ -127,13 +128,11 @@ final class RegistryAPI: Sendable {
     }
 
     private func checkAccess(to service: String, _ call: HTTPCall) throws(Problem) {
-        if service.hasPrefix(ServiceInstance.reservedPrefix) {
-            throw Problem(.forbidden, "names that begin with gaia- are for the fleet's own processes; choose another")
-        }
-        if call.accessToken?.services.contains(service) == false {
-            throw Problem(
-                .forbidden,
-                "this token is not for \(service); create one with: gaia token add NAME --service \(service)")
+        if service.hasPrefix(ServiceInstance.reservedPrefix) { throw Problem(.forbidden, ServiceInstance.reservedRule) }
+        try call.caller.require(Grant("service", service))
+        // An instance must end with its token, and the ledger does not know JWTs.
+        guard call.caller.user == nil else {
+            throw Problem(.forbidden, "a JWT cannot change instances; use: gaia token add NAME --grant service:\(service)")
         }
     }
 
@@ -141,15 +140,11 @@ final class RegistryAPI: Sendable {
 
     /// - Parameter service: nil for all.
     private func show(_ service: String?, _ call: HTTPCall) async throws -> Response {
-        if call.accessToken?.services.isEmpty == true {
-            throw Problem(
-                .forbidden, "this token is for pull workers; use one from: gaia token add NAME --service NAME")
-        }
         let known = call.headers[.ifNoneMatch] ?? ""
         let end = ContinuousClock.now + (call.wait ?? .zero)
         let signal = AsyncSignal()
         // Before the first read, so that no change is missed.
-        if call.wait != nil { try watch(signal) }
+        if call.wait != nil { watchers.withLock { $0[ObjectIdentifier(signal)] = signal } }
         defer { watchers.withLock { $0[ObjectIdentifier(signal)] = nil } }
         call.disconnect.whenHappened { signal.notify() }
         while true {
@@ -161,15 +156,6 @@ final class RegistryAPI: Sendable {
                 return Response(status: .notModified, headers: [.eTag: document.tag])
             }
             await signal.wait(atMost: min(Self.poll, end - .now))
-        }
-    }
-
-    private func watch(_ signal: AsyncSignal) throws {
-        try watchers.withLock { watchers in
-            guard watchers.count < watchersMax else {
-                throw Problem.unavailable("\(watchersMax) requests are already watching (http.waits); try again later")
-            }
-            watchers[ObjectIdentifier(signal)] = signal
         }
     }
 
@@ -216,6 +202,7 @@ extension ServiceInstance {
     package static let nameBytesMax = 100
     package static let serviceRule =
         "the name of a service must begin with a letter, and have at most 63 lower-case letters, digits and hyphens"
+    static let reservedRule = "names that begin with gaia- are for the fleet's own processes; choose another"
     static let nameRule =
         "the name of an instance must begin with a letter or digit, and have at most 100 letters, digits and _ . -"
 

@@ -20,7 +20,7 @@ struct RegistryDuty: Duty {
         let (doubtful, removed, next) = try await store.expireInstances(keepingDoubtful: doubtfulTime, term: term)
         for (names, outcome) in [(doubtful, "kept as doubtful"), (removed, "removed")] where !names.isEmpty {
             let list = names.prefix(Self.namesMax).joined(separator: ", ")
-            logger.notice("instances without a heartbeat, \(outcome): \(names.count) (\(list))")
+            logger.notice("instances without a heartbeat or a valid token, \(outcome): \(names.count) (\(list))")
         }
         return max(Self.pauseMin, min(Self.pauseMax, next ?? Self.pauseMax))
     }

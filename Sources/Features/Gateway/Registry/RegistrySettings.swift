@@ -41,7 +41,7 @@ package struct RegistrySettings: SettingGroup {
         .number("registry.instances", \.instancesMax, 1...20_000, "The maximum number of instances of all services."),
         .number(
             "registry.service_instances", \.serviceInstancesMax, 1...2_000,
-            "The maximum number of instances of one service."),
+            "The maximum number of instances of one service, and of one token."),
         .duration(
             "registry.doubtful_ms", \.doubtfulTime, 0...86_400_000,
             "How long the service registry keeps a doubtful instance."),

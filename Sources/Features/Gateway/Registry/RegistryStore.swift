@@ -61,11 +61,12 @@ package struct RegisteredService: Sendable, Equatable {
 extension FleetStore {
     /// Registers an instance, or renews its lease. The limits do not apply to processes of the fleet.
     ///
-    /// - Returns: false if the instance is new, and its service or the registry is full.
+    /// - Parameter owner: the principal of a token. The instance ends with that token.
+    /// - Returns: false if the instance is new, and its service, its owner or the registry has too many.
     /// - Throws: ``InvalidEntry``.
     @discardableResult
     package func putInstance(
-        _ instance: ServiceInstance, ttl: Duration, serviceMax: Int = .max, totalMax: Int = .max
+        _ instance: ServiceInstance, ttl: Duration, owner: String? = nil, serviceMax: Int = .max, totalMax: Int = .max
     ) async throws -> Bool {
         let metadata = String(decoding: try JSONEncoder().encode(instance.metadata), as: UTF8.self)
         return try await !constrained(
@@ -74,15 +75,16 @@ extension FleetStore {
                 .text(instance.service), .text(instance.name), .text(instance.address),
                 .int32(Int32(clamping: instance.port)), .int32(Int32(clamping: instance.weight)),
                 .text(instance.state.rawValue), .text(metadata), .int64(ttl.milliseconds), .limit(serviceMax),
-                .limit(totalMax),
+                .limit(totalMax), owner.map { .text($0) } ?? .null,
             ]
         ).isEmpty
     }
 
+    /// - Parameter name: nil for all instances of the service.
     /// - Returns: false if there is no such instance.
     @discardableResult
-    package func removeInstance(service: String, name: String) async throws -> Bool {
-        try await pool.execute(SQL.instanceRemove, [.text(service), .text(name)]).affectedRows > 0
+    package func removeInstance(service: String, name: String?) async throws -> Bool {
+        try await pool.execute(SQL.instanceRemove, [.text(service), name.map { .text($0) } ?? .null]).affectedRows > 0
     }
 
     /// The services that have instances, in the order of their names.

@@ -12,8 +12,17 @@ $$;
 drop trigger if exists changed on gaia.route;
 create constraint trigger changed after insert or update or delete on gaia.route initially deferred
 for each row execute function gaia.gateway_changed();
-drop trigger if exists changed on gaia.api_key;
-create constraint trigger changed after insert or update or delete on gaia.api_key initially deferred
+drop trigger if exists gateway_changed on gaia.token;
+create constraint trigger gateway_changed after update or delete on gaia.token initially deferred
+for each row execute function gaia.gateway_changed();
+drop trigger if exists gateway_changed on gaia.token_secret;
+create constraint trigger gateway_changed after insert or update on gaia.token_secret initially deferred
+for each row when (not new.is_session) execute function gaia.gateway_changed();
+drop trigger if exists gateway_removed on gaia.token_secret;
+create constraint trigger gateway_removed after delete on gaia.token_secret initially deferred
+for each row when (not old.is_session) execute function gaia.gateway_changed();
+drop trigger if exists gateway_changed on gaia.revoked_user;
+create constraint trigger gateway_changed after insert or update or delete on gaia.revoked_user initially deferred
 for each row execute function gaia.gateway_changed();
 drop trigger if exists changed on gaia.instance;
 create constraint trigger changed after insert or delete on gaia.instance initially deferred

@@ -1,4 +1,4 @@
--- The service registry, and the routes and keys of the gateway. Gateways write these texts into HAProxy's files and to its socket,
+-- The service registry, and the routes of the gateway. Gateways write these texts into HAProxy's files and to its socket,
 -- so the constraints allow no space, quote or other character that means something there.
 
 create table gaia.instance (
@@ -12,6 +12,8 @@ create table gaia.instance (
     metadata jsonb not null default '{}' constraint instance_metadata check (
         jsonb_typeof(metadata) = 'object' and octet_length(metadata::text) <= 1024
         and not metadata @? 'strict $.* ? (@.type() != "string")'),
+    -- The token that has registered it. Null for a process of the fleet.
+    owner text constraint instance_owner references gaia.token (principal) on delete cascade,
     ttl interval not null,
     renewed_at timestamptz not null default now(),
     -- Since when it has been doubtful, or else since when its lease has had no gap.
@@ -31,24 +33,17 @@ create table gaia.route (
     -- Job types and subsystems. The rest of the path names the type.
     jobs text[] collate "C" constraint route_jobs check (
         jobs::text ~ '^\{[a-z][a-z0-9.,-]*\}$' and cardinality(jobs) <= 32 and length(jobs::text) <= 2000),
+    -- The path of gaia web that replaces the prefix.
+    web text collate "C" constraint route_web check (
+        length(web) <= 200 and web ~ '^(/|(/[A-Za-z0-9_.~-]+)+)$' and web !~ '/\.\.?(/|$)'),
     wait_seconds integer not null default 30 constraint route_wait check (wait_seconds between 0 and 300),
     is_public boolean not null default false,
     strips_prefix boolean not null default false,
     health_path text collate "C" constraint route_health check (health_path ~ '^/[A-Za-z0-9_.~/-]{0,199}$'),
     primary key (host, prefix),
-    check (num_nonnulls(service, job, jobs) = 1),
-    constraint route_public check (service is not null or not is_public)
-);
-
-create table gaia.api_key (
-    id bigint generated always as identity primary key,
-    -- SHA-256 of the whole key. Keys are 256 random bits, so a slow hash would add nothing.
-    hash text collate "C" not null unique check (hash ~ '^[0-9a-f]{64}$'),
-    principal text collate "C" not null constraint key_principal check (principal ~ '^[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}$'),
-    -- Null for no limit.
-    rate_per_second bigint constraint key_rate check (rate_per_second between 1 and 1000000),
-    quota_per_day bigint constraint key_quota check (quota_per_day between 1 and 1000000000),
-    created_at timestamptz not null default now()
+    check (num_nonnulls(service, job, jobs, web) = 1),
+    constraint route_pages check (host <> '' or prefix <> '/' or web <> '/'),
+    constraint route_public check (job is null and jobs is null or not is_public)
 );
 
 -- The instances that fail the checks of a gateway's HAProxy.
@@ -59,7 +54,7 @@ create table gaia.gateway_check (
     expires_at timestamptz not null
 );
 
--- One row. Its number rises with each change of the four tables above, but not with a heartbeat.
+-- One row. Its number rises with each change of the three tables above and of tokens, but not with a heartbeat.
 create table gaia.gateway_version (
     is_only boolean primary key default true check (is_only),
     version bigint not null default 0

@@ -89,7 +89,8 @@ package enum JWT {
     }
 
     private static func time(_ claims: RawJSON, _ name: String) throws(Problem) -> Double? {
-        guard let value = claims[name] else { return nil }
+        // A proxy cannot tell other values, such as null, from a missing claim.
+        guard let value = claims[name], value.string != nil || Double(value.text) != nil else { return nil }
         guard let seconds = Double(value.text), seconds.isFinite else {
             throw .invalidToken("the claim '\(name)' must be a number: seconds since 1970")
         }
