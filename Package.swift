@@ -150,7 +150,10 @@ let featureTargets: [Target] = [
 
     features.library(
         "GatewayFeature",
-        feature + ["JobsAPIFeature", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring", "Spawning"]
+        feature + [
+            "JobsAPIFeature", "GAIAFleetSubsystems", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring",
+            "Spawning",
+        ]
             + [.product(name: "NIOPosix", package: "swift-nio")],
         texts: ["openapi.json", "haproxy.cfg", "Queries", "Schema"]),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),

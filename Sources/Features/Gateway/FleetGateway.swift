@@ -66,7 +66,8 @@ package final class Gateway: Service {
             group.addTask { await self.keys.run() }
             if !controller.hasFiles {
                 try await store.awaitReady(
-                    configuration.database, schemas: [.engine, .web, .gateway], limit: configuration.startWait, logger: logger
+                    configuration.database, schemas: [.engine, .web, .gateway], limit: configuration.startWait,
+                    logger: logger
                 )
             }
             group.addTask { await self.logFailure { try await listener.run() } }
@@ -82,7 +83,9 @@ package final class Gateway: Service {
 
     private func control(_ controller: Controller) async throws {
         // Without the public keys, a running HAProxy would refuse its users for a moment.
-        do { try await keys.refresh() } catch { logger.warning("JWTs are refused until jwt.jwks_url answers: \(error)") }
+        do { try await keys.refresh() } catch {
+            logger.warning("JWTs are refused until jwt.jwks_url answers: \(error)")
+        }
         // Old files can have tokens that were removed since, so the database gets a moment to answer.
         await roundDue.wait(atMost: Self.readInterval)
         var isReady = false

@@ -15,7 +15,8 @@ package struct GatewayFeature: Feature {
     package let settings: [any SettingGroup.Type] = [RegistrySettings.self, GatewaySettings.self]
     package let grants = [
         GrantKind(
-            "route", scope: "ROUTE", help: "Use the gateway's route with this prefix, such as /api/chat or HOST/api/chat.",
+            "route", scope: "ROUTE",
+            help: "Use the gateway's route with this prefix, such as /api/chat or HOST/api/chat.",
             flaw: { scope in
                 let (host, path) = (scope.prefix { $0 != "/" }, scope.drop { $0 != "/" })
                 let isPlain = scope.allSatisfy { ServiceInstance.isInName($0) || "/~".contains($0) }
@@ -35,7 +36,7 @@ package struct GatewayFeature: Feature {
     package func web(_ context: WebContext) throws -> (any WebPart)? {
         var registry = try context.settings.settings(RegistrySettings.self)
         registry.allowsLoopback = context.configuration.isDevelopment
-        return try GatewayAPI(context, registry)
+        return GatewayAPI(context, registry)
     }
 
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {

@@ -56,7 +56,7 @@ extension GatewayRoute {
         }
     }
 
-    func runs(_ type: JobType) -> Bool { jobs.contains("\(type)") || jobs.contains(type.subsystem) }
+    func runs(_ type: JobType) -> Bool { jobs.contains(type.name) || jobs.contains(type.subsystem) }
 }
 
 extension GatewayRoute: Decodable {

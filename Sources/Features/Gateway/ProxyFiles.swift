@@ -68,14 +68,17 @@ struct ProxyFiles {
         case "traces_per_million": "\(Int(configuration.traceRatio * 1e6))"
         case "secrets":
             lines(
-                secrets.enumerated().map { "set-var proc.secret\($0) str(\(Data($1.utf8).base64EncodedString())),b64dec" })
+                secrets.enumerated().map {
+                    "set-var proc.secret\($0) str(\(Data($1.utf8).base64EncodedString())),b64dec"
+                })
         case "has_log": settings.logsRequests && !configuration.isEmbedded ? "1" : "0"
         case "has_statistics": configuration.statsListen == nil ? "0" : "1"
         case "stats_listen": configuration.statsListen ?? ""
         case "jwt": lines(jwtRules)
         case "pages_hosts": Self.matching(hosts: routes.filter(\.servesPages).compactMap(\.host))
         case "routes": lines(routes.flatMap(\.matching))
-        case "switches": lines(routes.compactMap { route in route.service.map { "use_backend \($0) if \(route.isChosen)" } })
+        case "switches":
+            lines(routes.compactMap { route in route.service.map { "use_backend \($0) if \(route.isChosen)" } })
         case "web": lines(backend(of: nil, servers))
         case "backends":
             Set(routes.compactMap(\.service)).sorted()
@@ -110,7 +113,8 @@ struct ProxyFiles {
             return "var(req.token),jwt_payload_query('$.\(name)'),hex -m str \(digits.joined())"
         }
         let keys =
-            secrets.indices.map { "HS256,proc.secret\($0)" } + pems.keys.map { "\($0.algorithm),\(copy(of: $0.content))" }
+            secrets.indices.map { "HS256,proc.secret\($0)" }
+            + pems.keys.map { "\($0.algorithm),\(copy(of: $0.content))" }
         // HAProxy 2.6 cannot read a whole array.
         let places = ["aud"] + (0..<8).map { "aud[\($0)]" }
         let issuer = configuration.jwt.issuer.map { claim("iss", is: $0) } ?? "always_true"

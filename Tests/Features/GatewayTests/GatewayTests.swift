@@ -25,11 +25,17 @@ struct GatewayTests {
     @Test("A slow request reaches no service, and a silent service causes an error")
     func timeLimits() async throws { try await run("time_limits") }
 
-    @Test("Only valid user tokens pass, over TLS, and a certificate is renewed while it runs")
+    @Test("One TLS port serves services, events, pages and memory, and judges each JWT as gaia web does")
     func tokens() async throws { try await run("tokens") }
 
-    @Test("Keys and limits change without a reload, and hold across one")
-    func keys() async throws { try await run("keys") }
+    @Test("Tokens and limits change without a reload, and hold across one")
+    func limits() async throws { try await run("limits") }
+
+    @Test("Open WebSockets, streams and polls end with their token, and others stay")
+    func revocation() async throws { try await run("revocation") }
+
+    @Test("A client that holds requests or connections open does not stop another")
+    func bounds() async throws { try await run("bounds") }
 
     @Test("Instances come, drain, fail and go without a failed request")
     func balancing() async throws { try await run("balancing") }

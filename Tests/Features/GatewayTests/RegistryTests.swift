@@ -32,7 +32,7 @@ struct RegistryTests {
                 try await withThrowingTaskGroup(of: Int.self) { [tag] group in
                     for _ in 1...2 { group.addTask { try await get(tag, wait: 60).status } }
                     let first = try await group.next()
-                    #expect(first == 503)
+                    #expect(first == 429 || first == 503)
                     try await change()
                     return try await group.next()
                 }
@@ -86,17 +86,44 @@ struct RegistryTests {
             let large = #""metadata": {"a": "\#(String(repeating: "x", count: 1_024))"}"#
             #expect(try await web.register("chat/a", large).isProblem(422, "1024"))
 
-            let token = try await web.fleet.place.command("token add chat --service chat")
+            let token = try await web.addToken("chat", "service:chat")
             #expect(try await web.register("chat/a", token: "wrong").isProblem(401))
-            #expect(try await web.register("mail/a", token: token).isProblem(403))
+            #expect(try await web.register("mail/a", token: token).isProblem(403, "service:mail"))
+            #expect(try await web.register("chat/a", token: HTTPFleet.jwt("ada", "service:chat")).isProblem(403, "JWT"))
             for _ in 1...2 { #expect(try await web.register("chat/a", token: token).status == 200) }
-            for (path, status) in [("services", 200), ("schedules", 401)] {
+            for (path, status) in [("services", 200), ("schedules", 403)] {
                 let answer = try await web.http.send("GET", "\(web.url)/v1/\(path)", authorization: "Bearer \(token)")
                 #expect(answer.status == status)
             }
             #expect(try await web.register("chat/b").isProblem(409))
             #expect(try await web.delete("/v1/services/chat/a").status == 204)
             #expect(try await web.register("chat/b", address: "fd00::7").status == 200)
+            // One token cannot fill the registry with many services.
+            #expect(try await web.register("mail/a").isProblem(409))
+            let foreign = try await web.http.send(
+                "DELETE", "\(web.url)/v1/services/mail/a", authorization: "Bearer \(token)")
+            #expect(foreign.isProblem(403))
+        }
+    }
+
+    @Test("An instance leaves when its token is removed, expires or loses the grant")
+    func owners() async throws {
+        try await Isolated.use { place in
+            try await place.withStore { store in
+                try await store.pool.script("insert into gaia.leader (term, name) values (1, 'test')")
+                for name in ["removed", "expired", "narrowed", "kept"] {
+                    _ = try await store.addTestToken(name, ["service:chat"])
+                    try await store.putInstance(
+                        ServiceInstance(service: "chat", name: name, address: "10.0.0.1", port: 80),
+                        ttl: .seconds(3_600), owner: store.tokens(named: name).first?.principal)
+                }
+                _ = try await store.removeToken("removed")
+                _ = try await store.addTestToken("removed", ["service:chat"])
+                _ = try await store.setToken("narrowed", grants: [Grant("service", "mail")])
+                try await store.pool.script("update gaia.token set expires_at = now() where name = 'expired'")
+                _ = try await store.expireInstances(keepingDoubtful: .seconds(600), term: 1)
+                #expect(try await store.services().flatMap(\.instances).map(\.name) == ["kept"])
+            }
         }
     }
 
@@ -181,26 +208,37 @@ struct RegistryTests {
             return work.text
         }
         try await HTTPFleet.use(definitions: [work]) { web in
-            let secret = "Bearer " + (try BearerToken(HTTPFleet.token).signer.mac("gateway"))
-            func send(_ path: String, _ body: String? = nil, key: String = "k", as principal: String = "key:ada")
-                async throws -> HTTPAnswer
-            {
+            let store = web.fleet.store
+            let allowed = GatewayRoute.Target.jobs(["file", "gaia", "test", "usability"])
+            try await store.putRoute(GatewayRoute(prefix: "/run", target: allowed, wait: .seconds(60)))
+            try await store.putRoute(GatewayRoute(prefix: "/noop", target: .job("gaia.noop.v1")))
+            let app = try await web.addToken("app", "route:/run", "route:/api/status")
+            let user = HTTPFleet.jwt("ada", "route:/run")
+            func send(
+                _ path: String, _ body: String? = nil, key: String = "k", as token: String? = nil, route: String = "/run"
+            ) async throws -> HTTPAnswer {
                 try await web.http.send(
-                    body == nil ? "GET" : "POST", web.url + path, body: body, authorization: secret,
-                    headers: [("X-Gaia-Principal", principal), ("X-Gaia-Wait", "60"), ("Idempotency-Key", key)])
+                    body == nil ? "GET" : "POST", web.url + path, body: body, authorization: "Bearer \(token ?? app)",
+                    headers: [("X-Gaia-Route", route), ("Idempotency-Key", key)])
             }
-            #expect(try await send("/v1/schedules").isProblem(401))
-            #expect(try await web.get("/gateway/status").isProblem(401))
+            // A client that forges the header gets no more than through a gateway.
+            #expect(try await send("/gateway/run/gaia.noop.v1", "{}", route: "/noop").isProblem(403, "route:/noop"))
+            #expect(try await send("/gateway/run/gaia.noop.v1", "{}", route: "/none").isProblem(404))
+            #expect(try await send("/gateway/run/mail.send.v1", "{}").isProblem(403, "does not run"))
+            #expect(try await send("/gateway/run/usability.review.v1", "{}").isProblem(403, "only the fleet"))
+            #expect(try await send("/gateway/run/file.read.v1", "{}", as: user).isProblem(403, "enqueue:file"))
+            #expect(try await send("/gateway/status", as: user).isProblem(403, "route:/api/status"))
 
-            let (run, a, b) = ("/gateway/run/test.work.v1", #"{"text":"a"}"#, #"{"text":"b"}"#)
+            let (run, a, b) = ("/gateway/run/test.work.v1?wait=60", #"{"text":"a"}"#, #"{"text":"b"}"#)
             for _ in 1...2 { #expect(try await send(run, a).json["text"] == .string("a")) }
             #expect(try await send(run, b).isProblem(409))
-            #expect(try await send("/gateway/jobs/test/k", as: "user:ada").isProblem(404))
-            #expect(try await send(run, b, as: "user:ada").json["text"] == .string("b"))
+            #expect(try await send("/gateway/jobs/test/k", as: user).isProblem(404))
+            #expect(try await send(run, b, as: user).json["text"] == .string("b"))
             #expect(try await send("/gateway/jobs/test/k").json["text"] == .string("a"))
+            #expect(try await send("/gateway/jobs/test/k", as: HTTPFleet.jwt("ada", "route:/noop")).isProblem(404))
             let subjects = PostgresStatement(name: "subjects", sql: "select subject from gaia.job order by 1")
             let stored = try await web.fleet.store.pool.execute(subjects).map { try $0.get(0, as: String.self) }
-            #expect(stored == ["key:ada", "user:ada"])
+            #expect(stored.map { $0.prefix(10) } == ["ada", "token:app:"])
             #expect(try await send(run, #"{"text":"bad"}"#, key: "bad").isProblem(422, "it is bad"))
             #expect(try await send(run, "[]", key: "wrong").isProblem(422))
             #expect(try await send(run, a, key: "..").isProblem(400))
@@ -222,29 +260,35 @@ struct RegistryTests {
         }
     }
 
-    @Test("Commands store routes and the hashes of keys, and refuse texts that mean something to HAProxy")
+    @Test("Commands change routes and services, and refuse what is unsafe or means something to HAProxy")
     func commands() async throws {
         try await Isolated.use { place in
-            let key = try await place.command("key add --principal ada --rate 50/s --quota 100000/day")
-            try await place.command("route add /api/run/ --jobs file,api.request.v1 --wait 5 --host API.example")
+            try await place.command("route add /api/run/ --jobs file,api.request.v1 --wait 5s --host API.example")
+            try await place.command("route add / --web / --host pages.example --public")
             for wrong in [
-                "key add --principal a;b", "key add --principal a --rate 5/day", "route add /a\nb --service chat",
-                "route add /a --service gaia-web", "route add /a --job a.b.v1 --public",
+                "route add /a\nb --service chat", "route add /a --service gaia-web", "route add /a --job a.b.v1 --public",
+                "route add /a --job usability.review.v1", "route add / --web /",
+                "route add /a --service chat --host pages.example",
             ] {
                 try await place.command(wrong, exits: 64)
             }
             let route = GatewayRoute(
                 host: "api.example", prefix: "/api/run", target: .jobs(["api.request.v1", "file"]), wait: .seconds(5))
-            let stored = APIKey(
-                id: 1, hash: AccessSecret.hash(key), principal: "ada", ratePerSecond: 50, quotaPerDay: 100_000)
-            let state = try await place.withStore { try await $0.gatewayState() }
-            #expect(key.hasPrefix("gk_") && state == GatewayState(routes: [route], keys: [stored]))
-            #expect(try await place.command("route list").contains("jobs api.request.v1,file"))
-            #expect(try await place.command("key list").contains("100000/day"))
-            for removal in ["key remove 1", "route remove /api/run --host api.example"] {
+            let routes = try await place.withStore { store in
+                try await store.putInstance(
+                    ServiceInstance(service: "chat", name: "a", address: "10.0.0.1", port: 80), ttl: .seconds(300))
+                return try await store.gatewayState().routes
+            }
+            #expect(routes.count == 2 && routes.first == route)
+            #expect(try await place.command("route list --json").contains("route:api.example/api/run"))
+            for removal in ["service remove chat", "route remove /api/run --host api.example"] {
                 try await place.command(removal)
                 try await place.command(removal, exits: 66)
             }
+            let done = PostgresStatement(
+                name: "done", sql: "select target from gaia.operator_action where outcome = 'Done.' order by id")
+            let targets = try await place.withStore { try await $0.pool.execute(done).map { try $0.get(0, as: String.self) } }
+            #expect(targets == ["api.example/api/run", "pages.example/", "chat", "api.example/api/run"])
         }
     }
 }

@@ -16,7 +16,7 @@ struct GatewayBench: Benchmark {
         commandName: "gateway", abstract: "Latency, throughput, memory and failures of the gateway.",
         discussion: """
             Starts gaia web, and gaia gateway with an HAProxy beside it. Three nginx are registered over \
-            HTTP. wrk sends requests without TLS, with an API key that has a rate and a quota. The phases are:
+            HTTP. wrk sends requests without TLS, with a token that has a rate and a quota. The phases are:
 
             latency: a steady rate, in turns directly and through the gateway.
             throughput: in turns through the gateway and two hand-written configurations of HAProxy.
@@ -56,6 +56,7 @@ struct GatewayBench: Benchmark {
                 "GAIA_GATEWAY_STATS_LISTEN": "127.0.0.1:\(numbers[1])",
                 "GAIA_GATEWAY_DIRECTORY": "\(directory)/gateway", "GAIA_GATEWAY_SOCKET": "\(directory)/master.sock",
                 "GAIA_GATEWAY_CONNECTIONS": "\(connections + 500)",
+                "GAIA_GATEWAY_ADDRESS_CONNECTIONS": "1000000", "GAIA_GATEWAY_CLIENT_REQUESTS": "1000000",
             ]
             try await Lab.run(report, settings: settings) { lab in
                 try await lab.withWeb {
@@ -72,7 +73,7 @@ private final class GatewayRun {
     private let web: WebClient
     private let directory: String
     private let ports: [String: UInt16]
-    private let key = AccessSecret.random(prefix: APIKey.prefix)
+    private let key = AccessSecret.random()
     /// HAProxy and nginx.
     private var servers: [String: ChildProcess] = [:]
     private var counts: [String: (requests: Int, failed: Int)] = [:]
@@ -87,8 +88,9 @@ private final class GatewayRun {
     }
 
     func measure() async throws {
-        try await lab.store.putKey(
-            hash: AccessSecret.hash(key), principal: "bench", ratePerSecond: 1_000_000, quotaPerDay: 1_000_000_000)
+        _ = try await lab.store.addToken(
+            "bench", secret: key, grants: [Grant("route", "/api/chat")],
+            limits: TokenLimits(rate: 1_000_000, quota: 1_000_000_000))
         try await lab.store.putRoute(GatewayRoute(prefix: "/api/chat", target: .service("chat")))
         try await withCleanup {
             for name in Self.instances { try await startInstance(name) }

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
+import FleetWeb
 
 extension InvalidEntry: ExitStatusError {
     package var exitStatus: ProcessFailure.Status { .usage }
@@ -29,7 +30,7 @@ struct RouteCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add a route to a service or to jobs, or replace the one with this prefix and host.")
+            abstract: "Add a route to a service, to jobs or to gaia web, or replace the one with this prefix and host.")
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var match: Match
@@ -45,9 +46,11 @@ struct RouteCommand: AsyncParsableCommand {
         var jobs: [String] = []
         @Option(
             name: .long,
-            help: ArgumentHelp("How long a request waits for its job; at most http.wait_ms.", valueName: "seconds"))
-        var wait = 30
-        @Flag(name: .customLong("public"), help: "Allow requests to the service without a key or token.")
+            help: ArgumentHelp("Send requests to gaia web, with this in place of the prefix.", valueName: "path"))
+        var web: String?
+        @Option(duration: "How long a request waits for its job. (default: 30s)", in: .zero ... .seconds(300))
+        var wait: Duration?
+        @Flag(name: .customLong("public"), help: "Allow requests without a token or the route's grant.")
         var isPublic = false
         @Flag(name: .long, help: "Remove the prefix from the path that the service gets.")
         var stripPrefix = false
@@ -57,11 +60,14 @@ struct RouteCommand: AsyncParsableCommand {
         private var allowed: [String] { Set(jobs.flatMap(SettingDescription.parts)).sorted() }
 
         func validate() throws {
-            guard [service, job, jobs.first].count(where: { $0 != nil }) == 1 else {
-                throw ValidationError("give one of --service, --job and --jobs")
+            guard [service, job, jobs.first, web].count(where: { $0 != nil }) == 1 else {
+                throw ValidationError("give one of --service, --job, --jobs and --web")
             }
             guard service != nil || (!stripPrefix && healthPath == nil) else {
                 throw ValidationError("--strip-prefix and --health-path need --service")
+            }
+            guard wait == nil || (service ?? web == nil && wait?.components.attoseconds == 0) else {
+                throw ValidationError("--wait needs --job or --jobs, and whole seconds")
             }
             for name in allowed where !JobType.isSubsystem(name) {
                 do { _ = try JobType(validating: name) } catch { throw ValidationError(error.description) }
@@ -70,15 +76,37 @@ struct RouteCommand: AsyncParsableCommand {
 
         func run() async throws {
             let target: GatewayRoute.Target =
-                if let service { .service(service) } else if let job { .job(job) } else { .jobs(allowed) }
+                service.map { .service($0) } ?? job.map { .job($0) } ?? web.map { .web($0) } ?? .jobs(allowed)
             let route = GatewayRoute(
-                host: match.host, prefix: match.prefix, target: target, wait: .seconds(wait), isPublic: isPublic,
+                host: match.host, prefix: match.prefix, target: target, wait: wait ?? .seconds(30), isPublic: isPublic,
                 stripsPrefix: stripPrefix, healthPath: healthPath)
             try await report {
                 let loaded = try settings.load()
-                if service == nil { try loaded.features.require("a route to jobs") { $0.name == "jobs-api" } }
-                try await loaded.withMigratedStore("gaia route") { try await $0.putRoute(route) }
-                Terminal.print("\(match.text) goes to \(route.targetText)")
+                if !route.jobs.isEmpty { try loaded.features.require("a route to jobs") { $0.name == "jobs-api" } }
+                if let type = loaded.features.all.flatMap(\.internalTypes).first(where: route.jobs.contains) {
+                    throw ProcessFailure(.usage, "only the fleet itself enqueues \(type); no route can run it")
+                }
+                try await loaded.withMigratedStore("gaia route") { store in
+                    try await store.recordCommand("add route", on: route.name) {
+                        try Self.checkHost(of: route, beside: await store.gatewayState().routes)
+                        try await store.putRoute(route)
+                    }
+                }
+                Terminal.print("\(route.name) goes to \(route.targetText)")
+                if !isPublic { Terminal.print("clients need the grant \(route.grant.description)") }
+                for name in route.jobs where GatewayRoute.sharedSubsystems.contains(String(name.prefix { $0 != "." })) {
+                    Terminal.print("they also need enqueue:\(name), because these jobs do not keep users apart")
+                }
+            }
+        }
+
+        /// A gateway would not use the route to the service.
+        private static func checkHost(of route: GatewayRoute, beside others: [GatewayRoute]) throws {
+            let routes = others.filter { $0.host == route.host && $0.name != route.name } + [route]
+            if routes.contains(where: \.servesPages), let service = routes.compactMap(\.service).first {
+                throw ProcessFailure(
+                    .usage,
+                    "the pages cannot share a host with \(service), whose scripts could use them; use another --host")
             }
         }
     }
@@ -87,15 +115,31 @@ struct RouteCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(abstract: "List the routes.")
 
         @OptionGroup var settings: SettingsOptions
+        @Flag(help: "Print JSON.")
+        var json = false
+
+        private struct Row: Encodable {
+            let prefix: String
+            let host, grant: String?
+            let target, options: String
+        }
 
         func run() async throws {
             try await report {
                 let routes = try await settings.load().withMigratedStore("gaia route") {
                     try await $0.gatewayState().routes
                 }
-                if routes.isEmpty { return Terminal.print("there are no routes; add one with: gaia route add") }
-                let rows: [[String]] = routes.map { [$0.prefix, $0.host ?? "any", $0.targetText, $0.optionsText] }
-                Terminal.print(Terminal.table(["prefix", "host", "target", "options"], rows))
+                let rows = routes.map {
+                    Row(
+                        prefix: $0.prefix, host: $0.host, grant: $0.isPublic ? nil : $0.grant.description,
+                        target: $0.targetText, options: $0.optionsText)
+                }
+                if json { return Terminal.print(try Terminal.json(rows)) }
+                if rows.isEmpty { return Terminal.print("there are no routes; add one with: gaia route add") }
+                let cells: [[String]] = rows.map {
+                    [$0.prefix, $0.host ?? "any", $0.target, $0.grant ?? "none", $0.options]
+                }
+                Terminal.print(Terminal.table(["prefix", "host", "target", "grant", "options"], cells))
             }
         }
     }
@@ -108,11 +152,12 @@ struct RouteCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let isRemoved = try await settings.load().withMigratedStore("gaia route") {
-                    try await $0.removeRoute(host: match.host, prefix: match.prefix)
-                }
-                guard isRemoved else {
-                    throw ProcessFailure(.notFound, "there is no route '\(match.text)'; to see all: gaia route list")
+                try await settings.load().withMigratedStore("gaia route") { store in
+                    try await store.recordCommand("remove route", on: match.text) {
+                        if try await store.removeRoute(host: match.host, prefix: match.prefix) { return }
+                        throw ProcessFailure(
+                            .notFound, "there is no route '\(match.text)'; to see all: gaia route list")
+                    }
                 }
                 Terminal.print("the route \(match.text) was removed")
             }
@@ -126,11 +171,12 @@ extension GatewayRoute {
         case .service(let name): "service \(name)"
         case .job(let type): "job \(type)"
         case .jobs(let allowed): "jobs \(allowed.joined(separator: ","))"
+        case .web(let path): "web \(path)"
         }
     }
 
     fileprivate var optionsText: String {
-        guard case .service = target else { return "--wait \(wait.components.seconds)" }
+        guard jobs.isEmpty else { return "--wait \(wait.components.seconds)s" }
         let options: [String?] = [
             isPublic ? "--public" : nil, stripsPrefix ? "--strip-prefix" : nil,
             healthPath.map { "--health-path \($0)" },

@@ -51,7 +51,9 @@ final class RegistryAPI: Sendable {
         let all = [
             Route(.get, needs: reads, query: ["wait"]) { try await self.show(nil, $0) },
             Route(.get, "{service}", needs: reads, query: ["wait"]) { try await self.show(Self.service($0), $0) },
-            Route(.put, "{service}/{instance}", needs: writes) { try await self.put(Self.service($0), Self.name($0), $0) },
+            Route(.put, "{service}/{instance}", needs: writes) {
+                try await self.put(Self.service($0), Self.name($0), $0)
+            },
             Route(.delete, "{service}/{instance}", needs: writes) {
                 try await self.remove(Self.service($0), Self.name($0), $0)
             },
@@ -83,7 +85,8 @@ final class RegistryAPI: Sendable {
             let instance = try instance(service, name, fields)
             let isStored = try await retryingOnce {
                 try await store.putInstance(
-                    instance, ttl: .milliseconds(ttl), owner: call.caller.principal, serviceMax: settings.serviceInstancesMax,
+                    instance, ttl: .milliseconds(ttl), owner: call.caller.principal,
+                    serviceMax: settings.serviceInstancesMax,
                     totalMax: settings.instancesMax)
             }
             guard isStored else {
@@ -132,7 +135,8 @@ final class RegistryAPI: Sendable {
         try call.caller.require(Grant("service", service))
         // An instance must end with its token, and the ledger does not know JWTs.
         guard call.caller.user == nil else {
-            throw Problem(.forbidden, "a JWT cannot change instances; use: gaia token add NAME --grant service:\(service)")
+            throw Problem(
+                .forbidden, "a JWT cannot change instances; use: gaia token add NAME --grant service:\(service)")
         }
     }
 
@@ -160,11 +164,12 @@ final class RegistryAPI: Sendable {
     }
 
     /// Wakes the watchers after each change, until the task is cancelled.
-    func run() async throws {
+    func run(onChange: () async -> Void) async throws {
         while true {
             if await changed.wait(atMost: Self.poll) {
                 await documents.invalidate()
                 wakeWatchers()
+                await onChange()
             }
             try await Task.sleep(for: Self.debounce)
         }

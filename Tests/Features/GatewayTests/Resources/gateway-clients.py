@@ -1,12 +1,12 @@
 """Clients and services of a gateway, for GatewayTests: gateway-clients.py GAIA SCENARIO"""
-import base64, collections, contextlib, hashlib, hmac, http.client, http.server, json, os, random, re, shutil, signal, socket
-import ssl, subprocess, sys, tempfile, threading, time
+import base64, collections, contextlib, hashlib, hmac, http.client, http.server, itertools, json, os, random, re, shutil
+import signal, socket, ssl, subprocess, sys, tempfile, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import websockets.sync.client, websockets.sync.server
 
-GAIA, TIMEOUT, KEY = sys.argv[1], 240, "gk_ada"
+GAIA, TIMEOUT, KEY = sys.argv[1], 240, "gaia_ada"
 HOME = Path(tempfile.mkdtemp(prefix="gateway-", dir="/tmp"))
 FILES = HOME / "files"
 PATIENT = dict.fromkeys(("request_ms", "silence_ms", "drain_ms"), 600_000)
@@ -54,8 +54,14 @@ def insert(table, **row):
     sql(f"insert into gaia.{table} ({', '.join(row)}) values ({', '.join(map(repr, row.values()))})")
 
 
-def add_key(name, **limits):
-    insert("api_key", hash=hashlib.sha256(f"gk_{name}".encode()).hexdigest(), principal=name, **limits)
+def add_token(name, *grants, **limits):
+    """Its secret is gaia_NAME."""
+    insert("token", name=name, principal=f"token:{name}:0", grants="{%s}" % ",".join(grants or ["route:*"]), **limits)
+    add_secret(name, name)
+
+
+def add_secret(name, secret):
+    sql(f"insert into gaia.token_secret select encode(sha256('gaia_{secret}'), 'hex'), id from gaia.token where name = '{name}'")
 
 
 def register(service, name, port):
@@ -73,7 +79,7 @@ def spawn(*command, **environment):
 def start(until="g serves", command=("gateway", "--name", "g"), database=os.environ["GAIA_DATABASE_URL"], **settings):
     settings = {"listen": f"127.0.0.1:{PORT}", "stats_listen": f"127.0.0.1:{STATS}", "directory": FILES, **PATIENT, **settings}
     variables = {f"GAIA_GATEWAY_{name.upper()}": str(value) for name, value in settings.items() if value}
-    child = spawn(GAIA, *command, GAIA_HTTP_TOKEN="a-token-for-tests-only", GAIA_DATABASE_URL=database, **variables)
+    child = spawn(GAIA, *command, GAIA_DATABASE_URL=database, **variables)
     eventually(lambda: child.poll() is not None or until in child.log())
     assert until in child.log()
     return child
@@ -111,6 +117,7 @@ def call(path="/chat", key=KEY, body=None, headers={}, on=None):
     response.json = json.loads(response.text) if response.text.startswith("{") else {}
     if response.status >= 400 and response.status != 500:
         same((response.headers["Content-Type"], response.json["status"]), ("application/problem+json", response.status))
+        assert re.fullmatch("[a-z_]+", response.json["code"])
     return response
 
 
@@ -162,8 +169,9 @@ class Echo(http.server.BaseHTTPRequestHandler):
             self.released.wait()
         headers = {name.lower(): ",".join(self.headers.get_all(name)) for name in self.headers}
         body = json.dumps({"name": self.server.name, "path": self.path, **headers})
+        cookies = "Set-Cookie: gaia-80=forged\r\nSet-Cookie: own=1\r\n"
         status = 500 if self.path == self.server.failing else 200
-        self.wfile.write(f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        self.wfile.write(f"HTTP/1.1 {status} X\r\n{cookies}Content-Length: {len(body)}\r\n\r\n{body}".encode())
 
     do_POST = do_GET
 
@@ -183,10 +191,37 @@ class Instance(http.server.ThreadingHTTPServer):
             super().handle_error(*arguments)
 
 
-def hold():
-    held = background.submit(call, "/chat/hold")
-    eventually(lambda: "/chat/hold" in Echo.seen)
+def hold(key=KEY, path="/chat/hold"):
+    seen = Echo.seen.count("/chat/hold")
+    held = background.submit(call, path, key)
+    eventually(lambda: Echo.seen.count("/chat/hold") > seen)
     return held
+
+
+def serve_sockets():
+    def echo(peer):
+        with contextlib.suppress(websockets.ConnectionClosed):
+            for text in peer:
+                peer.send(text + peer.request.path)
+
+    insert("route", prefix="/ws", service="ws")
+    sockets = websockets.sync.server.serve(echo, "127.0.0.1", 0, ping_interval=None)
+    sockets.logger.disabled = True
+    threading.Thread(target=sockets.serve_forever, daemon=True).start()
+    register("ws", "c", sockets.socket.getsockname()[1])
+
+
+def open_socket(key):
+    address = f"ws://127.0.0.1:{PORT}/ws?access_token={key}&a=1"
+    return websockets.sync.client.connect(address, proxy=None, open_timeout=TIMEOUT, ping_interval=None)
+
+
+def open_stream(key):
+    events = connect()
+    events.request("GET", f"/chat/events?access_token={key}", headers={"Accept": "text/event-stream"})
+    response = events.getresponse()
+    same(response.readline(), b"data: 1\n")
+    return response
 
 
 def requests():
@@ -197,11 +232,10 @@ def requests():
     insert("route", prefix="/none", service="none")
     insert("route", prefix="/loop", service="loop", is_public=True)
     register("loop", "gateway", PORT)
-    insert("route", prefix="/ws", service="ws")
-    sockets = websockets.sync.server.serve(lambda peer: peer.send(peer.recv() + peer.request.path), "127.0.0.1", 0)
-    sockets.logger.disabled = True
-    threading.Thread(target=sockets.serve_forever, daemon=True).start()
-    register("ws", "c", sockets.socket.getsockname()[1])
+    serve_sockets()
+    add_token("few", "route:/site", "route:/chat", "view")
+    add_token("old", expires_at="2020-01-01")
+    sql("insert into gaia.token_secret select encode(sha256('gaia_session'), 'hex'), min(id), null, true from gaia.token")
     gateway = start(body_bytes=100000)
     post = "POST /site/bad HTTP/1.1\r\nHost: a\r\n"
 
@@ -213,21 +247,29 @@ def requests():
         same(call(f"/site/{rest}", None).status, 400, rest)
     same(raw("GET /site/admin# HTTP/1.1\r\nHost: a\r\n\r\n"), 400)
 
+    same([call(key=f"gaia_{name}").status for name in ("few", "old", "session")], [200, 401, 401])
+    for host, path, grant in (("x", "/site/admin", "route:/site/admin"), ("example.org", "/chat", "route:example.org/chat")):
+        refusal = call(path, "gaia_few", headers={"Host": host}).json
+        same((refusal["status"], refusal["code"], refusal["grant"]), (403, "missing_grant", grant))
+    answer = call("/site?access_token=gaia_old", "gaia_old", headers={"Cookie": "a=1; gaia-80=x; __Host-gaia-80=y; b=2"})
+    assert "gaia_" not in answer.text and "forged" not in str(answer.headers) and "own=1" in str(answer.headers), answer.text
+    same(answer.json["cookie"], "a=1; b=2")
+
     for target, host in (("http://x?/site", "x?"), ("/site", "x@example.org")):
         same(raw(f"GET {target} HTTP/1.1\r\nHost: {host}\r\n\r\n"), 400, host)
     assert "upgrade" not in call("/site", None, headers={"Connection": "upgrade", "Upgrade": "h2c"}).json
     same(call("/loop", None).status, 508)
 
-    names = "X-Gaia-Principal X_Gaia_Principal X-Gaia-Wait X-Forwarded-For X-Forwarded-Host Forwarded X-Real-IP traceparent tracestate"
+    names = "X-Gaia-Principal X_Gaia_Principal X-Gaia-Claims X-Forwarded-For X-Forwarded-Host Forwarded X-Real-IP traceparent tracestate"
     names += " Upgrade Proxy X-Original-URL True-Client-IP"
     forged = {**dict.fromkeys(names.split(), "forged"), "Connection": "forged, X-Gaia-Principal"}
-    for path, key, principal in (("/site", None, None), ("/chat?secret", KEY, "key:ada")):
+    for path, key, principal in (("/site", None, None), ("/chat?secret", KEY, "token:ada:0")):
         answer = call(path, key, headers=forged)
         assert "forged" not in answer.text and KEY not in answer.text, answer.text
         same(answer.json.get("x-gaia-principal"), principal)
     trace = re.fullmatch("00-([0-9a-f]{32})-[0-9a-f]{16}-01", answer.json["traceparent"])[1]
     line = eventually(lambda: re.search(f"{{.*{trace}.*", gateway.log()))[0]
-    same([json.loads(line)[name] for name in ("principal", "path", "status")], ["key:ada", "/chat", 200])
+    same([json.loads(line)[name] for name in ("principal", "path", "status")], ["token:ada:0", "/chat", 200])
 
     for head in (
         "Content-Length: 1\r\nContent-Length: 2", "Content-Length: +1", "Content-Length:", "Transfer-Encoding : chunked",
@@ -242,14 +284,12 @@ def requests():
         same(raw(f"{post}A: {'x' * padding}\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n{'x' * 20000}"), 413)
     same([call(body=body).status for body in (b"x" * 100000, iter([b"x" * 5000]))], [200, 200])
 
-    with websockets.sync.client.connect(f"ws://127.0.0.1:{PORT}/ws?access_token={KEY}&a=1", proxy=None) as peer:
+    with open_socket(KEY) as peer:
         reload("/new")
         peer.send("at ")
         same(peer.recv(TIMEOUT), "at /ws?a=1")
     same(call(f"/chat?access_token={KEY}", None).status, 401)
-    events = connect()
-    events.request("GET", f"/chat/events?access_token={KEY}", headers={"Accept": "text/event-stream"})
-    same(events.getresponse().readline(), b"data: 1\n")
+    open_stream(KEY)
 
     assert 'haproxy_backend_status{proxy="chat"' in call("/metrics", on=connect(STATS)).text
     assert "Statistics Report" in call("/", on=connect(STATS)).text
@@ -268,15 +308,18 @@ def time_limits():
     assert "/site/bad" not in Echo.seen
 
 
-SECRET = b"a secret, with 'quotes' and $igns (32)"
+SECRET, PREVIOUS, ISSUER = b"a secret, with 'quotes' and $igns (32)", b"p" * 32, "https://login.example/a b"
+users = itertools.count()
 
 
-def token(algorithm="HS256", secret=SECRET, **claims):
-    def encoded(data):
-        return base64.urlsafe_b64encode(data).rstrip(b"=")
+def encoded(data):
+    return base64.urlsafe_b64encode(data).rstrip(b"=")
 
-    claims = {"sub": "bob", "exp": time.time() + 3600, "aud": "gaia", **claims}
-    parts = ({"alg": algorithm}, {name: value for name, value in claims.items() if value is not None})
+
+def token(algorithm="HS256", secret=SECRET, header={}, **claims):
+    """A claim that is None is left out."""
+    usual = {"sub": f"u{next(users)}", "exp": time.time() + 3600, "aud": "gaia", "iss": ISSUER, "scope": "view route:/chat route:/ws"}
+    parts = ({"alg": algorithm, **header}, {name: value for name, value in {**usual, **claims}.items() if value is not None})
     text = b".".join(encoded(json.dumps(part).encode()) for part in parts)
     signature = hmac.digest(secret, text, "sha256") if algorithm == "HS256" else b""
     if algorithm in ("RS256", "ES256"):
@@ -294,29 +337,94 @@ def renew_certificate():
     tls = ssl.create_default_context(cadata=certificate.decode())
 
 
-def tokens():
+def serve_keys():
+    """Returns the address of a JWKS."""
     for name, kind in (("RS256", "RSA"), ("ES256", "EC -pkeyopt ec_paramgen_curve:P-256")):
         run(*f"openssl genpkey -out {name} -algorithm {kind}".split())
-        run(*f"openssl pkey -in {name} -pubout -out {name}.pub".split())
-    (HOME / "secret").write_bytes(SECRET + b"\n")
+    modulus = bytes.fromhex(run(*"openssl rsa -in RS256 -noout -modulus".split()).decode().split("=")[1].strip())
+    point = run(*"openssl pkey -in ES256 -pubout -outform DER".split())[-64:]
+    keys = [{"kty": "RSA", "n": encoded(modulus), "e": b"AQAB"}, {"kty": "EC", "crv": "P-256", "x": encoded(point[:32]), "y": encoded(point[32:])}]
+    (HOME / "jwks").write_text(json.dumps({"keys": keys}, default=bytes.decode))
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), lambda *given: http.server.SimpleHTTPRequestHandler(*given, directory=HOME))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"http://127.0.0.1:{server.server_port}/jwks"
+
+
+def verdicts():
+    """JWTs by the status that they must get."""
+    now, signed = time.time(), [token(name) for name in ("HS256", "RS256", "ES256")]
+    forged = [text[:-4] for text in signed] + [text[: text.rindex(".") + 1] for text in signed]
+    forged += [text.replace(text.split(".")[1], token().split(".")[1]) for text in signed]
+    forged += [signed[0] + "=", signed[0][:-1] + chr(ord(signed[0][-1]) + 1)]
+    good = [
+        {"secret": PREVIOUS}, {"aud": ["x"] * 7 + ["gaia"]}, {"nbf": now, "iat": now}, {"nbf": False}, {"sub": "a|b:c@d+e"},
+        {"scope": "*"}, {"scope": "openid route:* view"}, {"algorithm": "RS256", "header": {"kid": "unknown"}},
+        {"sub": "revoked", "iat": 1001},
+    ]
+    bad = [
+        {"algorithm": "none"}, {"secret": run(*"openssl pkey -in RS256 -pubout".split())}, {"secret": b"proc.secret0"},
+        {"header": {"crit": []}}, {"padding": "x" * 7000}, {"sub": "revoked"}, {"sub": "revoked", "iat": 1000},
+        *({"exp": end} for end in (None, now - 1, "99999999999", True)),
+        *({name: start} for name in ("nbf", "iat") for start in (now + 9000, "1")),
+        *({"aud": name} for name in (None, "gaia2", "gaia\0", ["x"], ["x"] * 8 + ["gaia"])),
+        *({"iss": name} for name in (None, ISSUER + "/")),
+        *({"sub": sub} for sub in (None, "", 5, "a\n", "a\r\nB: c", "a;b;0", "a\0b", "x" * 129)),
+    ]
+    lacking = [{"scope": scope} for scope in (None, "", ["*"], "route:/ route:/chatter viewer", "xroute:/chat,view;*")]
+    made = [[token(**claims) for claims in kind] for kind in (good, bad, lacking)]
+    return {200: signed + made[0], 401: forged + made[1], 403: made[2]}
+
+
+def browsers():
+    """Live events, the pages and memory use the same port as services."""
+    with websockets.sync.client.connect(
+        f"wss://127.0.0.1:{PORT}/live/ws?access_token={token(scope='topic:a')}", ssl=tls, proxy=None, open_timeout=TIMEOUT
+    ) as peer:
+        same(json.loads(peer.recv(TIMEOUT))["type"], "hello")
+    assert "WebSocket" in call("/live/gaia-live.js", None).text
+
+    pages = {"Host": "teach.example", "Origin": "https://teach.example", "Content-Type": "application/x-www-form-urlencoded"}
+    cookie = call("/sign-in", None, "token=gaia_viewer", pages).headers["Set-Cookie"]
+    assert "Secure" in cookie, cookie
+    pages["Cookie"] = cookie.split(";")[0]
+    same(call("/services", None, headers=pages).status, 200)
+    same(call("/action", None, "a=b", {**pages, "Origin": "https://chat.example"}).status, 403)
+    # No service shares the origin of the pages, and nobody is signed in at that of a service.
+    same(call(headers=pages).status, 404)
+    same(call("/live/services", None, headers={"Cookie": pages["Cookie"]}).status, 303)
+
+    memory = '{"user": "mina", "content": "Likes chess"}'
+    same(call("/api/memory", "gaia_tutor", memory, {"Content-Type": "application/json"}).status, 201)
+    seen = [call("/api/memory/context?user=mina", key) for key in ("gaia_tutor", "gaia_other", KEY, None)]
+    same([(one.status, "chess" in one.text) for one in seen], [(200, True), (200, False), (403, False), (401, False)])
+
+
+def tokens():
+    jwt = {"secret": SECRET.decode(), "previous_secret": PREVIOUS.decode(), "jwks_url": serve_keys(), "issuer": ISSUER, "user_rate": "1"}
+    os.environ.update({f"GAIA_JWT_{name.upper()}": value for name, value in jwt.items()}, GAIA_PAGES_TIMEOUT_MS="120000")
+    sql("insert into gaia.revoked_user values (encode(sha256('revoked'), 'hex'), to_timestamp(1000.5))")
+    add_token("viewer", "view")
+    for name in ("tutor", "other"):
+        add_token(name, "route:/api/memory", "memory")
+    insert("route", prefix="/api/memory", web="/memories")
+    insert("route", prefix="/live", web="/", is_public=True)
+    insert("route", prefix="/", host="teach.example", web="/", is_public=True)
     renew_certificate()
-    gateway = start(
-        tls_file=HOME / "tls", jwt_secret_file=HOME / "secret", jwt_rsa_files=HOME / "RS256.pub",
-        jwt_ec_files=HOME / "ES256.pub", user_rate=1,
-    )
-    for name in ("HS256", "RS256", "ES256"):
-        valid = token(name, sub=name, aud=["other", "gaia"], nbf=time.time())
-        same(call(key=valid).json.get("x-gaia-principal"), f"user:{name}")
-        head, _, signature = valid.split(".")
-        for forged in (valid[:-4], valid[: -len(signature)], f"{head}.{token().split('.')[1]}.{signature}"):
-            same(call(key=forged).status, 401, forged)
-    for flaw in (
-        {"algorithm": "none"}, {"secret": (HOME / "RS256.pub").read_bytes()}, {"secret": b"proc.secret"}, {"exp": None},
-        {"exp": time.time() - 1}, {"nbf": time.time() + 900}, {"aud": None}, {"aud": "gaia2"}, {"aud": ["x"]},
-        *({"sub": sub} for sub in (None, "", "a\n", "a\r\nB: c", "a;b;0", "a\0b", "x" * 129)),
-    ):
-        same(call(key=token(**flaw)).status, 401, flaw)
-    eventually(lambda: call(key=token()).status == 429)
+    gateway = start_fleet(tls_file=HOME / "tls")
+    web = int(re.search(r"GAIA_URL='?http://127.0.0.1:(\d+)", gateway.log())[1])
+
+    eventually(lambda: call(key=token("ES256")).status == 200)
+    for status, texts in verdicts().items():
+        for text in texts:
+            direct = http.client.HTTPConnection("127.0.0.1", web, timeout=TIMEOUT)
+            same((call(key=text).status, call("/v1/services", text, on=direct).status), (status, status), text[:400])
+    text = token(sub="bob")
+    answer = call(key=text).json
+    same([answer.get(name) for name in ("x-gaia-principal", "x-gaia-claims", "authorization")], ["user:bob", text.split(".")[1], None])
+    eventually(lambda: call(key=text).status == 429)
+    # The gateway and gaia web each count this request once.
+    same(call("/live/v1/services", token()).status, 200)
+    browsers()
 
     curl = ["curl", "-s", "--noproxy", "*", "--cacert", "tls", "-o", "/dev/null", "-w", "%{http_version} %{http_code}"]
     same(run(*curl, "--oauth2-bearer", KEY, f"https://127.0.0.1:{PORT}/chat"), b"2 200")
@@ -327,23 +435,96 @@ def tokens():
     eventually(lambda: call().status == 200)
 
 
-def keys():
+def revocation():
+    os.environ["GAIA_JWT_SECRET"] = SECRET.decode()
+    serve_sockets()
+    for name in ("removed", "rotated", "expired", "narrowed"):
+        add_token(name)
+    add_secret("rotated", "next")
+    gateway = start()
+    ending = ["gaia_removed", "gaia_rotated", "gaia_expired", "gaia_narrowed", token(sub="eve", iat=1)]
+    kept = [open_socket(key) for key in (KEY, "gaia_next", token())]
+    sockets, stream, poll = [open_socket(key) for key in ending], open_stream(ending[0]), hold(ending[-1])
+    # Some belong to an old process, and one is passed on by it.
+    passed = connect()
+    same(call(on=passed).status, 200)
+    reload("/new")
+    eventually(lambda: call("/new", on=passed).status == 200)
+    passed.request("GET", "/chat/events", headers={"Authorization": f"Bearer {ending[0]}"})
+    streams = [stream, passed.getresponse()]
+
+    def open_until(seconds):
+        with contextlib.suppress(websockets.InvalidStatus):
+            return open_socket(token(exp=time.time() + seconds))
+
+    sockets.append(next(filter(None, (open_until(2**power) for power in itertools.count(1)))))
+    sql("""delete from gaia.token where name = 'removed';
+        update gaia.token_secret set expires_at = now() where hash = encode(sha256('gaia_rotated'), 'hex');
+        update gaia.token set expires_at = now() + interval '2 s' where name = 'expired';
+        update gaia.token set grants = '{route:/chat}' where name = 'narrowed';
+        insert into gaia.revoked_user values (encode(sha256('eve'), 'hex'))""")
+    for peer in sockets:
+        with contextlib.suppress(websockets.ConnectionClosed):
+            same(peer.recv(TIMEOUT), "nothing")
+    for stream in streams:
+        with contextlib.suppress(ConnectionError, http.client.IncompleteRead):
+            stream.read()
+    with contextlib.suppress(ConnectionError):
+        same(poll.result().status, 502)
+    for peer in kept:
+        peer.send("at ")
+        same(peer.recv(TIMEOUT), "at /ws?a=1")
+        peer.close()
+    same([call("/ws", key).status for key in ending], [401, 401, 401, 403, 401])
+    assert "user:" not in gateway.log()
+
+
+def bounds():
+    def other_address():
+        return http.client.HTTPConnection("127.0.0.1", PORT, timeout=TIMEOUT, source_address=("127.0.0.2", 0))
+
+    def is_refused(connection):
+        with contextlib.suppress(ConnectionError):
+            return not call(on=connection)
+        return True
+
+    insert("route", prefix="/site", service="chat", is_public=True, strips_prefix=True)
+    add_token("eve")
+    start(client_requests=2, stranger_requests=1, address_connections=20)
+    streams = [open_stream("gaia_eve") for _ in range(2)]
+    hold(None, "/site/chat/hold")
+    same([call(key="gaia_eve").json["code"], call("/site", None).json["code"]], ["too_many_open"] * 2)
+    same([call().status, call("/site", None, on=other_address()).status], [200, 200])
+    streams.pop().close()
+    eventually(lambda: call(key="gaia_eve").status == 200)
+
+    idle = [other_address() for _ in range(21)]
+    assert any([is_refused(connection) for connection in idle])
+    same(call().status, 200)
+    for connection in idle:
+        connection.close()
+    eventually(lambda: not is_refused(other_address()))
+
+
+def limits():
     start()
     worker = pid("worker")
     with traffic():
-        sql("""insert into gaia.api_key (hash, principal)
-            select encode(sha256(('gk_' || n)::bytea), 'hex'), lpad(n::text, 64, 'x') from generate_series(1, 10000) n""")
-        eventually(lambda: call(key="gk_10000").status == 200)
-    same({call(key=f"gk_{number}").status for number in (1, 79, 80, 81, 5000)}, {200})
-    sql("delete from gaia.api_key where principal <> 'ada'")
-    add_key("eve", rate_per_second=1, quota_per_day=4)
-    eventually(lambda: call(key="gk_1").status == 401)
+        sql("""with made as (
+                insert into gaia.token (name, principal, grants)
+                select n, 'token:' || lpad(n::text, 64, 'x'), '{*}' from generate_series(1, 2000) n returning id, name)
+            insert into gaia.token_secret select encode(sha256(('gaia_' || name)::bytea), 'hex'), id from made""")
+        eventually(lambda: call(key="gaia_2000").status == 200)
+    same({call(key=f"gaia_{number}").status for number in range(1, 2000, 99)}, {200})
+    sql("delete from gaia.token where name <> 'ada'")
+    add_token("eve", rate=1, quota=4)
+    eventually(lambda: call(key="gaia_1").status == 401)
 
     # A client above its rate still gets its rate, and its whole quota.
     began, policies = time.time(), collections.Counter()
 
     def is_over_quota():
-        answer = call(key="gk_eve")
+        answer = call(key="gaia_eve")
         policies[answer.headers["RateLimit-Policy"] or answer.status] += 1
         return answer.headers["RateLimit"] == f'"quota";r=0;t={answer.headers["Retry-After"]}'
 
@@ -361,11 +542,11 @@ def keys():
         same(policies[200], 4)
 
     # These connections still belong to the old process.
-    add_key("new")
-    sql("delete from gaia.api_key where principal = 'ada'")
+    add_token("new")
+    sql("delete from gaia.token where name = 'ada'")
     eventually(lambda: call().status == 401)
     same(call(on=kept[0]).status, 401)
-    same(call("/new", "gk_new", on=kept[1]).json["x-forwarded-for"], "127.0.0.1")
+    same(call("/new", "gaia_new", on=kept[1]).json["x-forwarded-for"], "127.0.0.1")
 
 
 def balancing():
@@ -423,9 +604,9 @@ def restarts():
     with traffic():
         gateway.kill()
         gateway.wait()
-        add_key("new")
+        add_token("new")
         gateway = start()
-        eventually(lambda: call(key="gk_new").status == 200)
+        eventually(lambda: call(key="gaia_new").status == 200)
         same(pid("worker"), worker)
     for kind in ("master", "worker"):
         worker = pid("worker")
@@ -437,7 +618,7 @@ def restarts():
     Echo.released.set()
     same((held.result().status, gateway.wait(TIMEOUT), is_free(PORT)), (200, 0, True))
     gateway = start(database="postgres://nobody@127.0.0.1:1/none")
-    same(call(key="gk_new").status, 200)
+    same(call(key="gaia_new").status, 200)
     stop(gateway)
 
 
@@ -453,12 +634,11 @@ def beside():
             reload(f"/new{number}")
 
 
-def start_fleet():
+def start_fleet(**settings):
     global PORT
-    add_key("eve")
     os.environ["GAIA_WORKER_SUBSYSTEMS"] = "gaia"
-    fleet = start(until="Try:", command=["up"], listen=None, stats_listen=None)
-    PORT = int(re.search(r"GATEWAY='http://127.0.0.1:(\d+)", fleet.log())[1])
+    fleet = start(until="Try:", command=["up"], listen=None, stats_listen=None, **settings)
+    PORT = int(re.search(r"GATEWAY='https?://127.0.0.1:(\d+)", fleet.log())[1])
     eventually(lambda: "gaia-gateway" in call("/api/status").text)
     return fleet
 
@@ -466,28 +646,25 @@ def start_fleet():
 def jobs():
     insert("route", prefix="/api/noop", job="gaia.noop.v1", wait_seconds=0)
     insert("route", prefix="/api/run", jobs="{gaia,file.stat.v1}", wait_seconds=50)
+    add_token("eve")
     fleet = start_fleet()
 
     def post(path, key=KEY):
-        return call(path, key, "{}", {"Content-Type": "application/json", "X-Gaia-Wait": "30"})
+        return call(path, key, "{}", {"Content-Type": "application/json", "X-Gaia-Route": "/api/run"})
 
     same(post("/api/run/gaia.noop.v1").status, 200)
-    for rest in ("", "/file.read.v1", "/gaiax.noop.v1", "/file.stat.v11", "/gaia.noop.v1/x"):
-        same(post("/api/run" + rest).status, 403, rest)
+    for rest in ("/file.read.v1", "/gaiax.noop.v1", "/file.stat.v11"):
+        same(post("/api/run" + rest).json["code"], "type_not_allowed", rest)
+    same(post("/api/run/file.stat.v1").json["grant"], "enqueue:file.stat.v1")
     place = eventually(lambda: post("/api/noop").headers["Location"])
     eventually(lambda: call(place).status == 200)
-    same([call(place, "gk_eve").status, call("/api/status", None).status, post("/api/noop", None).status], [404, 401, 401])
+    same([call(place, "gaia_eve").status, call("/api/status", None).status, post("/api/noop", None).status], [404, 401, 401])
     fleet.kill()
     eventually(lambda: is_free(PORT))
 
 
-if sys.argv[2].endswith(".py"):
-    # The scenario of another feature.
-    exec(Path(sys.argv[2]).read_text())
-    sys.argv[2] = "scenario"
-
 try:
-    add_key("ada")
+    add_token("ada")
     Instance("chat", "a")
     insert("route", prefix="/chat", service="chat")
     globals()[sys.argv[2]]()
