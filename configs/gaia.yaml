@@ -362,7 +362,7 @@ registry:
   # address: 10.1.0.7
   # The maximum number of instances of all services.
   instances: 2000
-  # The maximum number of instances of one service.
+  # The maximum number of instances of one service, and of one token.
   service_instances: 250
   # How long the service registry keeps a doubtful instance.
   doubtful_ms: 300000
@@ -382,6 +382,12 @@ gateway:
   # socket: /var/lib/gaia/gateway/master.sock
   # The maximum number of connections from clients. Each needs two file descriptors.
   connections: 9500
+  # The maximum number of connections from one address. Raise it if a load balancer is in front.
+  address_connections: 2000
+  # How many requests, streams and WebSockets one token or user can have open.
+  client_requests: 1000
+  # How many of them one address can have open without a token, on public routes.
+  stranger_requests: 200
   # The largest request body.
   body_bytes: 4194304
   # How long the head of a request can take to arrive.
@@ -394,16 +400,6 @@ gateway:
   access_log: true
   # A PEM file with the certificate chain and its private key. With it, clients use TLS and can use HTTP/2.
   # tls_file: /run/secrets/gateway.pem
-  # A file with the secret for HS256 tokens of users, at least 32 characters.
-  # jwt_secret_file: /run/secrets/gateway-jwt-secret
-  # PEM files with public keys for RS256 tokens.
-  # jwt_rsa_files: [/etc/gaia/rsa.pem]
-  # PEM files with public keys for ES256 tokens.
-  # jwt_ec_files: [/etc/gaia/ec.pem]
-  # What a token must have in its claim 'aud'.
-  jwt_audience: gaia
-  # Requests per second for each user with a token.
-  user_rate: 50
 
 # Memories of users (docs/memory.md). Use the same values in all processes.
 memory:

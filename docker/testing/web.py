@@ -30,12 +30,13 @@ def expect(status: int, response):
 
 
 class Gateway:
-    """Adds a route to jobs and a key."""
+    """Adds a route to jobs and a token."""
 
     def __init__(self, system: Compose):
         self.system, self.url = system, system.url("gateway", 8000)
         system.inside("gateway", "gaia", "route", "add", "/api/run", "--jobs", "usability")
-        self.key = system.inside("gateway", "gaia", "key", "add", "--principal", "test", "--rate", "50/s").strip()
+        grants = ["--grant", "route:/api/run", "--grant", "route:/api/status"]
+        self.key = system.inside("gateway", "gaia", "token", "add", "gateway-test", "--rate", "50/s", *grants).strip()
 
     def check(self, database: str) -> None:
         """The job stores a learner's event, so it also tests the worker's permissions in the schema usability."""
@@ -43,7 +44,7 @@ class Gateway:
         learner, now = uuid.uuid4().hex, datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds")
         event = {"id": "1", "at": now, "kind": "help", "class": "7b", "learner": learner, "lesson": "fractions"}
         url, payload = f"{self.url}/api/run/usability.record.v1", {"app": "test", "events": [event]}
-        expect(401, request(url, "gk_wrong", payload))
+        expect(401, request(url, "gaia_wrong", payload))
         expect(403, request(f"{self.url}/api/run/gaia.noop.v1", self.key, {}))
         output = expect(200, request(url, self.key, payload)).read().decode().strip()
         if self.system.sql(database, f"select count(*) from usability.event where learner = '{learner}'") != [["1"]]:

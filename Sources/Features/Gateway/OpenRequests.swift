@@ -44,7 +44,7 @@ struct OpenRequests {
         let commands = sessions.utf8.split(separator: UInt8(ascii: "\n")).compactMap { line -> String? in
             let words = Self.parts(of: line, " ", count: 9)
             // HAProxy gives the id of a request that has ended to the next one. A young request could do that before our command.
-            guard words.count == 9, connections.contains(String(words[2])), words[4] != "be=\(Server.web)",
+            guard words.count == 9, connections.contains(String(words[2])), !words[4].hasPrefix("be=\(Server.web)"),
                 !words.contains("age=0s")
             else { return nil }
             return "shutdown session \(words[0].dropLast())"

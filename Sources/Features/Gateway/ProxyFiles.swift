@@ -79,7 +79,9 @@ struct ProxyFiles {
         case "routes": lines(routes.flatMap(\.matching))
         case "switches":
             lines(routes.compactMap { route in route.service.map { "use_backend \($0) if \(route.isChosen)" } })
-        case "web": lines(backend(of: nil, servers))
+        case "web_paths": lines(routes.filter { $0.service == nil }.flatMap(\.rewriting))
+        case "web_servers": lines(Self.servers(of: Server.web, servers))
+        case "socket_servers": lines(Self.servers(of: Server.webSockets, servers))
         case "backends":
             Set(routes.compactMap(\.service)).sorted()
                 .map { lines(["backend \($0) from services"] + backend(of: $0, servers)) }.joined(separator: "\n\n")
@@ -122,14 +124,17 @@ struct ProxyFiles {
             + places.map { "acl audience \(claim($0, is: configuration.jwt.audience))" } + ["acl issuer \(issuer)"]
     }
 
-    /// - Parameter service: nil for `gaia web`.
-    private func backend(of service: String?, _ servers: [Server]) -> [String] {
+    private func backend(of service: String, _ servers: [Server]) -> [String] {
         let own = routes.filter { $0.service == service }
         var lines = own.flatMap(\.rewriting)
-        if let service, let path = own.compactMap(\.healthPath).first {
+        if let path = own.compactMap(\.healthPath).first {
             lines += ["option httpchk", "http-check send meth GET uri \(path) ver HTTP/1.1 hdr host \(service)"]
         }
-        return lines + servers.filter { $0.backend == service ?? Server.web }.map { "server \($0.name) \($0.options)" }
+        return lines + Self.servers(of: service, servers)
+    }
+
+    private static func servers(of backend: String, _ servers: [Server]) -> [String] {
+        servers.filter { $0.backend == backend }.map { "server \($0.name) \($0.options)" }
     }
 }
 

@@ -3,13 +3,16 @@ import FleetStore
 /// An instance, as HAProxy should have it.
 struct Server {
     static let web = "gaia-web"
+    /// The same processes, for WebSockets. It has no checks of its own: a connection that fails is tried at another process.
+    static let webSockets = "gaia-web-sockets"
 
     let instance: ServiceInstance
     /// Each instance has a second server without checks, which gets requests only while all others are out. Otherwise an overloaded
     /// gateway, or one client that causes errors, could stop a whole service.
     var isBackup = false
+    var isForSockets = false
 
-    var backend: String { instance.service }
+    var backend: String { isForSockets ? Self.webSockets : instance.service }
     /// An instance at another address is another server, so that it inherits no connections and no health.
     var name: String { "\(isBackup ? "_backup:" : "")\(instance.name):\(instance.address):\(instance.port)" }
     var id: String { "\(backend)/\(name)" }
@@ -31,6 +34,7 @@ extension GatewayState {
         let services = Set(routes.compactMap(\.service) + [Server.web])
         return instances.filter { services.contains($0.service) && $0.port > 0 }.flatMap {
             [Server(instance: $0), Server(instance: $0, isBackup: true)]
+                + ($0.service == Server.web ? [Server(instance: $0, isBackup: true, isForSockets: true)] : [])
         }
     }
 }

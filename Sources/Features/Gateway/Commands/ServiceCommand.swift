@@ -1,4 +1,5 @@
 import ArgumentParser
+import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore

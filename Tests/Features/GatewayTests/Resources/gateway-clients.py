@@ -377,11 +377,12 @@ def verdicts():
 
 def browsers():
     """Live events, the pages and memory use the same port as services."""
+    # These leave open connections to gaia web, which a WebSocket must not use.
+    same({call("/live/gaia-live.js", None).status for _ in range(5)}, {200})
     with websockets.sync.client.connect(
         f"wss://127.0.0.1:{PORT}/live/ws?access_token={token(scope='topic:a')}", ssl=tls, proxy=None, open_timeout=TIMEOUT
     ) as peer:
         same(json.loads(peer.recv(TIMEOUT))["type"], "hello")
-    assert "WebSocket" in call("/live/gaia-live.js", None).text
 
     pages = {"Host": "teach.example", "Origin": "https://teach.example", "Content-Type": "application/x-www-form-urlencoded"}
     cookie = call("/sign-in", None, "token=gaia_viewer", pages).headers["Set-Cookie"]
