@@ -21,7 +21,7 @@ package struct GatewayRoute: Sendable, Hashable {
     /// Whole segments without a slash at the end, such as `/api/chat`; or `/`.
     package var prefix: String
     package var target: Target
-    /// How long a request waits for its job, in whole seconds up to 300.
+    /// How long a request waits for its job, in whole seconds up to 60.
     package var wait: Duration
     /// Whether requests need no token. A route to jobs cannot be public.
     package var isPublic: Bool
@@ -128,7 +128,7 @@ package struct InvalidEntry: Error, Sendable, CustomStringConvertible {
         "route_service": serviceRule + "; it cannot begin with gaia-",
         "route_job": "write the job type like api.request.v1",
         "route_jobs": "name 1 to 32 job types or subsystems, such as api.request.v1 or api, in at most 2000 characters",
-        "route_wait": "the wait must be from 0 to 300 seconds",
+        "route_wait": "the wait must be from 0 to 60 seconds",
         "route_health": "write the health path like /healthz: at most 200 letters, digits and / _ . ~ -",
         "route_public": "a route to jobs cannot be public, because each job belongs to a principal",
         "route_web": "write the path of gaia web like /memories, without a slash at the end",

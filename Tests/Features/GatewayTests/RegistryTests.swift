@@ -215,7 +215,8 @@ struct RegistryTests {
             let app = try await web.addToken("app", "route:/run", "route:/api/status")
             let user = HTTPFleet.jwt("ada", "route:/run")
             func send(
-                _ path: String, _ body: String? = nil, key: String = "k", as token: String? = nil, route: String = "/run"
+                _ path: String, _ body: String? = nil, key: String = "k", as token: String? = nil,
+                route: String = "/run"
             ) async throws -> HTTPAnswer {
                 try await web.http.send(
                     body == nil ? "GET" : "POST", web.url + path, body: body, authorization: "Bearer \(token ?? app)",
@@ -266,7 +267,8 @@ struct RegistryTests {
             try await place.command("route add /api/run/ --jobs file,api.request.v1 --wait 5s --host API.example")
             try await place.command("route add / --web / --host pages.example --public")
             for wrong in [
-                "route add /a\nb --service chat", "route add /a --service gaia-web", "route add /a --job a.b.v1 --public",
+                "route add /a\nb --service chat", "route add /a --service gaia-web",
+                "route add /a --job a.b.v1 --public",
                 "route add /a --job usability.review.v1", "route add / --web /",
                 "route add /a --service chat --host pages.example",
             ] {
@@ -287,7 +289,9 @@ struct RegistryTests {
             }
             let done = PostgresStatement(
                 name: "done", sql: "select target from gaia.operator_action where outcome = 'Done.' order by id")
-            let targets = try await place.withStore { try await $0.pool.execute(done).map { try $0.get(0, as: String.self) } }
+            let targets = try await place.withStore {
+                try await $0.pool.execute(done).map { try $0.get(0, as: String.self) }
+            }
             #expect(targets == ["api.example/api/run", "pages.example/", "chat", "api.example/api/run"])
         }
     }

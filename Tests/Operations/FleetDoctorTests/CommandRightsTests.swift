@@ -6,7 +6,6 @@ import FleetStack
 import FleetStore
 import FleetTestKit
 import Foundation
-import GatewayFeature
 import SessionsFeature
 import TestSupport
 import Testing
@@ -139,6 +138,7 @@ private struct Bench {
         if command.hasPrefix("gaia job resolve") || command.hasPrefix("gaia job republish") {
             return status == .exited(65)
         }
+        if command.hasPrefix("gaia service remove") { return status == .exited(66) }
         if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory model remove") {
             return status == .exited(66)
         }
@@ -193,7 +193,6 @@ private struct Bench {
             return "shown"
         case "NAME": return "nightly"
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()
-        case "ID": return String(try await fleet.store.putKey(hash: String(repeating: "0", count: 64), principal: "a"))
         case "MESSAGE": return try await deadMessage()
         default: return word
         }

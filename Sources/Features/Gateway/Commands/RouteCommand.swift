@@ -48,7 +48,7 @@ struct RouteCommand: AsyncParsableCommand {
             name: .long,
             help: ArgumentHelp("Send requests to gaia web, with this in place of the prefix.", valueName: "path"))
         var web: String?
-        @Option(duration: "How long a request waits for its job. (default: 30s)", in: .zero ... .seconds(300))
+        @Option(duration: "How long a request waits for its job. (default: 30s)", in: .zero ... .seconds(60))
         var wait: Duration?
         @Flag(name: .customLong("public"), help: "Allow requests without a token or the route's grant.")
         var isPublic = false

@@ -36,7 +36,7 @@ create table gaia.route (
     -- The path of gaia web that replaces the prefix.
     web text collate "C" constraint route_web check (
         length(web) <= 200 and web ~ '^(/|(/[A-Za-z0-9_.~-]+)+)$' and web !~ '/\.\.?(/|$)'),
-    wait_seconds integer not null default 30 constraint route_wait check (wait_seconds between 0 and 300),
+    wait_seconds integer not null default 30 constraint route_wait check (wait_seconds between 0 and 60),
     is_public boolean not null default false,
     strips_prefix boolean not null default false,
     health_path text collate "C" constraint route_health check (health_path ~ '^/[A-Za-z0-9_.~/-]{0,199}$'),
