@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-/// Mallory or a stranger takes as much as possible, and Ada must not notice.
+/// Mallory or a stranger takes as much as they can, and Ada must not notice.
 @Suite("What clients share", .timeLimit(.minutes(30)))
 struct SharedResourceTests {
     /// A server whose routes hold what they have until the test lets them go.
