@@ -132,7 +132,8 @@ struct FeatureTests {
         }
     }
 
-    @Test("If a feature was on and is now off, the dispatcher warns about its tables, and HTTP and AMQP refuse its jobs")
+    @Test(
+        "If a feature was on and is now off, the dispatcher warns about its tables, and HTTP and AMQP refuse its jobs")
     func wasOn() async throws {
         guard let feature = Self.all.first(where: { $0.schema != nil && !$0.jobTypes.isEmpty }) else { return }
         let job = #"{"type": "\#(feature.jobTypes[0].type.name)", "key": "a", "payload": {}}"#
@@ -146,7 +147,8 @@ struct FeatureTests {
                     let many = try await http.send("POST", url + "/v1/jobs", body: #"{"jobs": [\#(job)]}"#)
                     #expect(many.status == 207 && many.text.contains(reason), "\(many)")
                 }
-                let publisher = AMQPPublisher(configuration: place.amqp, publishTimeout: testTimeout, logger: testLogger)
+                let publisher = AMQPPublisher(
+                    configuration: place.amqp, publishTimeout: testTimeout, logger: testLogger)
                 async let running: Void = publisher.run()
                 let body = Array(#"{"jobs": [\#(job)]}"#.utf8)
                 let request = AMQPMessage(
