@@ -116,12 +116,6 @@ package struct Enqueuer: Sendable {
     /// Checks the payloads of these types with their own code, and not only against their schemas.
     package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
 
-    /// Why ``JobCheck`` refuses a job, for those who store it themselves. Nil if it does not.
-    package func refusal(of document: JobDocument) async throws -> String? {
-        _ = try await known.types(for: [], toleratesAge: false)
-        return await refusals(of: [document])[0]
-    }
-
     private func refusals(of documents: [JobDocument]) async -> [String?] {
         // Without the database, the schema that was last read decides.
         await known.check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? [] }

@@ -85,17 +85,6 @@ extension Caller {
     }
 }
 
-extension WebContext {
-    /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for a route that stores the job without the ``Enqueuer``.
-    package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) async throws
-        -> JobDocument
-    {
-        let admitted = try settings.features.admit(document, from: caller, isGranted: isGranted)
-        try admitted.refuse(because: await enqueuer.refusal(of: admitted))
-        return admitted
-    }
-}
-
 extension OperationContext {
     /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for an operation that stores a job.
     package func admit(_ document: JobDocument) async throws -> JobDocument {
@@ -111,15 +100,11 @@ extension OperationContext {
         check.add(try await settings.features.definitions().filter { $0.type == document.job.type })
         check.follow(try await store.jobTypes().filter { $0.type == document.job.type })
         let schemas = try await store.schemas(of: document.job.type)
-        try document.refuse(because: await check.refusals(of: [document]) { _ in schemas }[0])
+        if let reason = await check.refusals(of: [document], schemas: { _ in schemas })[0] {
+            let job = document.job
+            throw EnqueueResult(key: job.key, type: job.type.name, status: .invalid, message: reason).problem
+        }
         return check.knows(document.job.type)
-    }
-}
-
-extension JobDocument {
-    fileprivate func refuse(because reason: String?) throws {
-        guard let reason else { return }
-        throw EnqueueResult(key: job.key, type: job.type.name, status: .invalid, message: reason).problem
     }
 }
 
