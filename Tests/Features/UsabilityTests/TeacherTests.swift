@@ -47,7 +47,7 @@ struct TeacherTests {
     @Test("A teacher reaches only their own classes, a viewer none, and an operator all")
     func access() async throws {
         try await School.use { school in
-            let (web, store) = (school.web, school.web.fleet.store)
+            let store = school.web.fleet.store
             try await school.record(.help, "mina")
             try await store.endAction(store.beginAction("pause", on: "gaia", by: "ada"), outcome: "a secret")
             let (kim, lee) = try await (school.client("kim", "class:7b"), school.client("lee", "class:8a"))
