@@ -66,7 +66,9 @@ struct TeacherTests {
             for path in paths + ["/learner?class=7b&id=mina"] {
                 for (client, status) in [(kim, 200), (ada, 200), (lee, 403), (viewer, 403)] {
                     let page = try await client.get(path + "&done=1")
-                    #expect(page.status == status && (client.cookie == ada.cookie || !page.text.contains("a secret")), "\(path)")
+                    #expect(
+                        page.status == status && (client.cookie == ada.cookie || !page.text.contains("a secret")),
+                        "\(path)")
                 }
             }
             #expect(try await lee.get("/learner?class=8a&id=mina").status == 404)
@@ -105,8 +107,10 @@ struct TeacherTests {
             let web = school.web
             try await web.fleet.store.remember(subsystems: ["usability"])
             func send(_ token: String, _ type: String, _ payload: String) async throws -> HTTPAnswer {
-                let job = #"{"type": "usability.\#(type).v1", "key": "\#(UUID())", "delay_ms": 600000, "payload": \#(payload)}"#
-                return try await web.http.send("POST", web.url + "/v1/jobs", body: job, authorization: "Bearer \(token)")
+                let job =
+                    #"{"type": "usability.\#(type).v1", "key": "\#(UUID())", "delay_ms": 600000, "payload": \#(payload)}"#
+                return try await web.http.send(
+                    "POST", web.url + "/v1/jobs", body: job, authorization: "Bearer \(token)")
             }
             func batch(_ members: (learner: String, classID: String)...) throws -> String {
                 let events = members.map {
