@@ -33,14 +33,16 @@ struct GrantTests {
 
     private func use(_ body: (Server) async throws -> Void) async throws {
         try await Isolated.use { place in
-            try await withPool(place.patient) { pool in
+            try await withPool(place.database) { pool in
                 let routes = ObservedValue<[RouteSummary]>([])
                 try await HTTPInProcess.use(place, routes: routes) {
                     $0.jwt.userRate = 0
                 } _: { address in
                     try await HTTPClient.use { http in
                         try await body(
-                            Server(store: FleetStore(pool: pool), http: http, url: "http://\(address)", routes: routes.value))
+                            Server(
+                                store: FleetStore(pool: pool), http: http, url: "http://\(address)",
+                                routes: routes.value))
                     }
                 }
             }
@@ -104,7 +106,8 @@ struct GrantTests {
     @Test("openapi.json has every route with its grants and no other, and the docs have every grant")
     func described() async throws {
         try await use { server in
-            let paths = try #require(try await server.http.send("GET", server.url + "/openapi.json").json["paths"]?.members)
+            let paths = try #require(
+                try await server.http.send("GET", server.url + "/openapi.json").json["paths"]?.members)
             for route in server.routes {
                 guard let needed = Self.needed(by: route) else { continue }
                 let operation = paths[route.path]?[route.method.lowercased()]

@@ -31,13 +31,14 @@ private struct Server: Sendable {
             for await _ in over {}
             return .json(.ok, [])
         }
-        try await withPool(place.patient) { pool in
+        try await withPool(place.database) { pool in
             try await HTTPInProcess.use(place, parts: [Routes(RouteGroup("/test", [who, wait]))]) {
                 $0.jwt.userRate = 0
             } _: { address in
                 try await HTTPClient.use { http in
                     let url = "http://\(address)/test"
-                    try await body(Server(place: place, store: FleetStore(pool: pool), http: http, url: url, waiting: waiting))
+                    try await body(
+                        Server(place: place, store: FleetStore(pool: pool), http: http, url: url, waiting: waiting))
                 }
             }
         }
@@ -153,8 +154,8 @@ struct TokenTests {
                 }
             }
             try await Server.use(place) { server in
-                #expect(try await server.ask(limited).status == 200)
-                #expect(try await server.ask(limited).json["code"] == .string("quota_exceeded"))
+                let (last, refused) = (try await server.ask(limited), try await server.ask(limited))
+                #expect(last.status == 200 && refused.json["code"] == .string("quota_exceeded"), "\(refused)")
                 #expect(try await server.ask(HTTPFleet.token).status == 200)
             }
         }
@@ -188,7 +189,7 @@ struct TokenTests {
 
     private func withAuthenticator(_ body: (Authenticator, FleetStore) async throws -> Void) async throws {
         try await Isolated.use { place in
-            try await withPool(place.patient) { pool in
+            try await withPool(place.database) { pool in
                 let store = FleetStore(pool: pool)
                 let keys = JWTKeys(JWTSettings(), logger: testLogger)
                 let authenticator = Authenticator(store: store, keys: keys, kinds: GrantKinds(), logger: testLogger)
