@@ -3,6 +3,7 @@ import FleetStore
 import FleetTestKit
 import PostgresClient
 import PullWorkersFeature
+import TestSupport
 import Testing
 
 @Suite("Claims and leases of pull workers", .timeLimit(.minutes(30)))
