@@ -135,6 +135,7 @@ struct MemoryTests {
                 #expect(try await client(method, path, body, as: bo).isProblem(403, "must be bo"), "\(method) \(path)")
             }
 
+            try await web.fleet.store.remember(subsystems: ["memory"])
             let admin = HTTPFleet.token
             let (store, embed) = (#""memory.store.v1", "payload": \#(body)"#, #""memory.embed.v1", "payload": {"model": "m", "dimensions": 1}"#)
             let jobs: [(secret: String, job: String, subject: String?, isAccepted: Bool)] = [

@@ -36,10 +36,13 @@ struct PullClaimTests {
             @Sendable func register(_ name: String, _ credential: PullCredential) async throws -> PullCaller {
                 let profile = PullProfile(name: name, host: "here", subsystems: ["session"])
                 return PullCaller(
-                    credential, owner: try await store.register(profile, with: credential, lease: noTimeLimit, workersMax: 1).owner)
+                    credential,
+                    owner: try await store.register(profile, with: credential, lease: noTimeLimit, workersMax: 1).owner)
             }
             let refused = try await withThrowingTaskGroup(of: PullRefusal.Code?.self) { group in
-                for number in 1...4 { group.addTask { try await refusal { try await register("w\(number)", pull.token) } } }
+                for number in 1...4 {
+                    group.addTask { try await refusal { try await register("w\(number)", pull.token) } }
+                }
                 return try await group.reduce(0) { $0 + ($1 == .tooManyWorkers ? 1 : 0) }
             }
             #expect(refused == 3)
@@ -66,9 +69,12 @@ struct PullClaimTests {
             let thief = PullCaller(PullCredential(principal: "token:t:1", scopes: ["*"]), owner: me.owner)
             #expect(try await pull.settle(claim, by: later) == nil)
             #expect(try await refusal { try await pull.settle(claim, by: thief) } == .unknownWorker)
-            let narrowed = PullCaller(PullCredential(principal: me.credential.principal, scopes: ["session@b"]), owner: me.owner)
+            let narrowed = PullCaller(
+                PullCredential(principal: me.credential.principal, scopes: ["session@b"]), owner: me.owner)
             #expect(try await refusal { try await pull.settle(claim, by: narrowed) } == .missingGrant)
-            for (caller, code) in [(later, PullRefusal.Code.staleEpoch), (thief, .unknownWorker), (narrowed, .missingGrant)] {
+            for (caller, code) in [
+                (later, PullRefusal.Code.staleEpoch), (thief, .unknownWorker), (narrowed, .missingGrant),
+            ] {
                 let codes = try await [
                     refusal { try await pull.claim(caller) }, refusal { try await pull.store.leave(caller) },
                     refusal { try await pull.store.renew(caller, lease: .seconds(9), question: "?") },
