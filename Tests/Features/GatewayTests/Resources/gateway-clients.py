@@ -213,7 +213,7 @@ def serve_sockets():
 
 def open_socket(key):
     address = f"ws://127.0.0.1:{PORT}/ws?access_token={key}&a=1"
-    return websockets.sync.client.connect(address, proxy=None, open_timeout=TIMEOUT, ping_interval=None)
+    return websockets.sync.client.connect(address, proxy=None, open_timeout=TIMEOUT, ping_interval=None).__enter__()
 
 
 def open_stream(key):
@@ -284,7 +284,7 @@ def requests():
         same(raw(f"{post}A: {'x' * padding}\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n{'x' * 20000}"), 413)
     same([call(body=body).status for body in (b"x" * 100000, iter([b"x" * 5000]))], [200, 200])
 
-    with open_socket(KEY) as peer:
+    with contextlib.closing(open_socket(KEY)) as peer:
         reload("/new")
         peer.send("at ")
         same(peer.recv(TIMEOUT), "at /ws?a=1")
@@ -447,10 +447,10 @@ def revocation():
     kept = [open_socket(key) for key in (KEY, "gaia_next", token())]
     sockets, stream, poll = [open_socket(key) for key in ending], open_stream(ending[0]), hold(ending[-1])
     # Some belong to an old process, and one is passed on by it.
-    passed = connect()
+    passed, old = connect(), pid("worker")
     same(call(on=passed).status, 200)
     reload("/new")
-    eventually(lambda: call("/new", on=passed).status == 200)
+    eventually(lambda: " 1\n" in haproxy(f"@!{old} show acl {FILES}/replaced.acl"))
     passed.request("GET", "/chat/events", headers={"Authorization": f"Bearer {ending[0]}"})
     streams = [stream, passed.getresponse()]
 
