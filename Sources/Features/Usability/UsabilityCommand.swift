@@ -52,9 +52,11 @@ struct UsabilityCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await settings.withUsability { store in
-                try await store.setClass(
-                    id, title: title, teacher: teacher, threshold: threshold, alertsMax: alerts,
-                    escalateAfterSeconds: escalateAfter.map { Int32($0.components.seconds) })
+                try await FleetStore(pool: store.pool).recordCommand("set class", on: id) {
+                    try await store.setClass(
+                        id, title: title, teacher: teacher, threshold: threshold, alertsMax: alerts,
+                        escalateAfterSeconds: escalateAfter.map { Int32($0.components.seconds) })
+                }
                 Terminal.print(table(try await store.classes(id)))
             }
         }
@@ -88,9 +90,12 @@ struct UsabilityCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await settings.withUsability { store in
-                for learner in learners {
-                    try await store.grantConsent(learner)
-                    Terminal.print("data about \(learner) is stored from now on")
+                // Activity must not keep their ids.
+                try await FleetStore(pool: store.pool).recordCommand("add consent", on: "learners") {
+                    for learner in learners {
+                        try await store.grantConsent(learner)
+                        Terminal.print("data about \(learner) is stored from now on")
+                    }
                 }
             }
         }

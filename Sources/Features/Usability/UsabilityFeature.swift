@@ -48,14 +48,20 @@ package struct UsabilityFeature: Feature {
     /// A user speaks only for herself, and only in her classes. This reads the payload as the worker does, so both see the same events.
     package func admit(_ job: Job, from caller: Caller) throws {
         guard let user = caller.user else { return }
-        for (classID, learner) in try Self.members(in: job) {
-            guard learner.utf8.elementsEqual(user.utf8) else {
-                throw Problem(
-                    .forbidden, code: "other_user",
-                    "a user can send only her own data; set 'learner' to the claim 'sub'")
-            }
-            try caller.require(Grant("learner", classID))
+        let members = try Self.members(in: job)
+        let learners = try members.map(\.learner) + Self.declaredLearners(in: job)
+        guard learners.allSatisfy({ $0.utf8.elementsEqual(user.utf8) }) else {
+            throw Problem(
+                .forbidden, code: "other_user", "a user can send only her own data; set 'learner' to the claim 'sub'")
         }
+        for member in members { try caller.require(Grant("learner", member.classID)) }
+    }
+
+    /// Also those of invalid events. If one of them is erased, the ledger rewrites the batch, and that can make the others valid.
+    private static func declaredLearners(in job: Job) throws -> [String] {
+        guard job.type == RecordParameters.type else { return [] }
+        let events = try RawJSON(job.payload)["events"]?.elements ?? []
+        return events.compactMap { $0["learner"] }.map { $0.string ?? $0.text }
     }
 
     private static func members(in job: Job) throws(Problem) -> [(classID: String, learner: String)] {

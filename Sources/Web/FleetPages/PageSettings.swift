@@ -36,9 +36,12 @@ package struct PageSettings: SettingGroup {
     ]
 
     /// These settings, which also hide those of these types and subsystems that the caller cannot read.
+    ///
+    /// Pages and events show the jobs of everybody, and a user who is no operator can read only her own.
     package func hiding(_ names: [String], from caller: Caller) -> PageSettings {
         var settings = self
-        settings.hiddenTypes += names.filter { !caller.has(Grant("read", $0 == "all" ? "*" : $0)) }
+        let isConfined = caller.user != nil && !caller.has(.operate)
+        settings.hiddenTypes += names.filter { isConfined || !caller.has(Grant("read", $0 == "all" ? "*" : $0)) }
         return settings
     }
 

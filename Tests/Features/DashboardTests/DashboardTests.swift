@@ -248,7 +248,8 @@ struct DashboardTests {
             try await ProgramGroup.use(environment: environment) { programs in
                 let (process, url) = try await HTTPFleet.serve(programs, "web")
                 try await HTTPClient.use { http in
-                    let viewer = try await FormClient(http: http, site: url).signedIn(fleet.store.addTestToken("bo", ["view"]))
+                    let viewer = try await FormClient(http: http, site: url).signedIn(
+                        fleet.store.addTestToken("bo", ["view"]))
                     try await Visitor.use(url) { visitor in
                         try await visitor.sees("worker-1")
                         try await visitor.sees("Live", in: "#connection")
@@ -347,6 +348,9 @@ struct DashboardTests {
         #expect(.now - start >= .seconds(1))
         let server = web.servers[0].process
         #expect(try await server.awaitOutput(containing: "127.0.0.1, at /sign-in", within: testTimeout))
+        #expect(try await web.http.send("GET", web.url + "/v1/status", authorization: "Bearer guess").status == 401)
+        let line = "the last from 127.0.0.1 (invalid_token)"
+        #expect(try await server.awaitOutput(containing: line, within: testTimeout))
     }
 
     private func hiddenSubjects(_ web: HTTPFleet, _ viewer: FormClient) async throws {
@@ -366,8 +370,11 @@ struct DashboardTests {
         let (first, second) = try await (anybody.signedIn(secret), anybody.signedIn(secret))
         let parts = first.cookie.split(separator: "=")
         #expect(parts[0].hasPrefix("gaia-") && !first.cookie.contains(secret))
-        #expect(try await web.http.send("GET", web.url + "/v1/nothing", authorization: "Bearer \(parts[1])").status == 401)
-        #expect(try await FormClient(http: web.http, site: web.url, cookie: "\(parts[0])=\(secret)").get("/jobs").status == 303)
+        #expect(
+            try await web.http.send("GET", web.url + "/v1/nothing", authorization: "Bearer \(parts[1])").status == 401)
+        #expect(
+            try await FormClient(http: web.http, site: web.url, cookie: "\(parts[0])=\(secret)").get("/jobs").status
+                == 303)
         #expect(try await first.post("/sign-out", "a=b").status == 303)
         #expect(try await [first.get("/jobs").status, second.get("/jobs").status] == [303, 200])
 

@@ -273,6 +273,8 @@ struct PullTests {
                 "POST", web.url + "/v1/jobs", body: #"{"type": "demo.greet.v1", "key": "k", "payload": {}}"#,
                 authorization: "Bearer \(pull.secret)")
             #expect(followUp.isProblem(403), "\(followUp)")
+            let squatter = try await all.post("", #"{"name": "w", "host": "h", "subsystems": ["demo"]}"#)
+            #expect(squatter.isProblem(409, "reserved"), "\(squatter)")
             let worker = try await pull.register("w")
             let (renew, body) = ("/\(worker.id)/renew", #"{"epoch": 1}"#)
             #expect(try await all.post(renew, body).isProblem(404))

@@ -124,6 +124,8 @@ struct TeacherTests {
             let rating = #"{"app": "a", "class": "7b", "learner": "rosa", "lesson": "a", "rating": 1}"#
             #expect(try await send(mina, "record", batch(("mina", "7b"))).status < 300)
             #expect(try await send(mina, "record", both).isProblem(403, "her own data"))
+            let invalid = #"{"app": "a", "events": [{"learner": "rosa"}]}"#
+            #expect(try await send(mina, "record", invalid).isProblem(403, "her own data"))
             #expect(try await send(mina, "rate", rating).isProblem(403, "her own data"))
             #expect(try await send(mina, "record", batch(("mina", "8a"))).isProblem(403, "learner:8a"))
             #expect(try await send(app, "record", both).status < 300)

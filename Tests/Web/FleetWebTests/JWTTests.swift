@@ -37,7 +37,8 @@ struct JWTTests {
             #expect(await refusal(token, keys) == nil)
         }
         let wrong: [[String: String?]] = [
-            ["sub": nil], ["sub": #""a b""#], ["sub": "7"], ["exp": nil], ["exp": #""4102444800""#], ["aud": nil],
+            ["sub": nil], ["sub": #""a b""#], ["sub": #""token:a:0""#], ["sub": "7"], ["exp": nil],
+            ["exp": #""4102444800""#], ["aud": nil],
             ["aud": #""shop""#], ["iss": nil], ["iss": #""other""#], ["nbf": "4102444000"], ["iat": "4102444000"],
         ]
         for changes in wrong { #expect(await refusal(signed(with(changes)), keys) == "invalid_token", "\(changes)") }
@@ -53,7 +54,9 @@ struct JWTTests {
         #expect(caller.principal == "user:ada" && caller.user == "ada")
         #expect(caller.grants == [Grant("enqueue", "mail"), Grant("read", "file.read.v1")])
         #expect(caller.has(Grant("enqueue", "mail.send.v1")) && caller.has(Grant("read", "file.read.v1")))
-        for text in ["enqueue:mailer.send.v1", "enqueue:*", "read:file", "read:file.read.v10", "cancel:mail", "view", "*"] {
+        for text in [
+            "enqueue:mailer.send.v1", "enqueue:*", "read:file", "read:file.read.v10", "cancel:mail", "view", "*",
+        ] {
             #expect(!caller.has(try Grant(parsing: text)), "\(text)")
         }
     }
@@ -80,7 +83,9 @@ struct JWTTests {
             try await HTTPInProcess.use(place, parts: [Routes(RouteGroup("/keys", [route]))], configure: { _ in }) {
                 address in
                 var settings = JWTSettings()
-                (settings.jwksURL, settings.jwksRefresh, settings.jwksPause) = ("http://\(address)/keys", noTimeLimit, pause)
+                (settings.jwksURL, settings.jwksRefresh, settings.jwksPause) = (
+                    "http://\(address)/keys", noTimeLimit, pause
+                )
                 let keys = JWTKeys(settings, logger: testLogger)
                 async let _: Void = keys.run()
                 try await eventually("the keys to be read") { !keys.publicKeys.isEmpty }

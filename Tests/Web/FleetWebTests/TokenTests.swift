@@ -21,7 +21,7 @@ private struct Server: Sendable {
         try await Isolated.use { try await use($0, body) }
     }
 
-    static func use(_ place: Isolated, _ body: (Server) async throws -> Void) async throws {
+    static func use(_ place: Isolated, userRate: Int = 0, _ body: (Server) async throws -> Void) async throws {
         let waiting = ObservedValue(0)
         let who = Route(.get, "who", needs: .grant(.view)) { .json(.ok, Array($0.caller.principal.utf8)) }
         let wait = Route(.get, "wait", needs: .grant(.view), query: ["wait"]) { call in
@@ -33,7 +33,7 @@ private struct Server: Sendable {
         }
         try await withPool(place.database) { pool in
             try await HTTPInProcess.use(place, parts: [Routes(RouteGroup("/test", [who, wait]))]) {
-                $0.jwt.userRate = 0
+                $0.jwt.userRate = userRate
             } _: { address in
                 try await HTTPClient.use { http in
                     let url = "http://\(address)/test"
@@ -142,7 +142,10 @@ struct TokenTests {
         try await eventually("a day that lasts") { WallClock.milliseconds / 1_000 % 86_400 < 86_400 - 180 }
         try await Isolated.use { place in
             var limited = ""
-            try await Server.use(place) { server in
+            try await Server.use(place, userRate: 1) { server in
+                let hasty = try await server.answer(to: HTTPFleet.jwt("ada", "view"), becomes: 429)
+                #expect(hasty.json["code"] == .string("rate_exceeded"))
+                #expect(try await server.ask(HTTPFleet.jwt("bob", "view")).status == 200)
                 let slow = try await server.store.addTestToken("slow", ["view"], limits: TokenLimits(rate: 1))
                 let refused = try await server.answer(to: slow, becomes: 429)
                 #expect(refused.json["code"] == .string("rate_exceeded") && refused.header("Retry-After") == "1")

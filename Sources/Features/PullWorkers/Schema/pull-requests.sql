@@ -57,6 +57,13 @@ begin
         raise exception 'there is no time zone ''%''; use a name such as Europe/Berlin', profile ->> 'zone'
             using errcode = 'GA006';
     end if;
+    if not exists (select from unnest(scopes) s where substring(s from '@(.*)') = wanted.name) and exists (
+        select from gaia.token t, unnest(t.grants) g
+        where substring(g from '^work:[^@]*@(.*)') = wanted.name and (t.expires_at is null or t.expires_at > now())
+    ) then
+        raise exception 'the name ''%'' is reserved by the grant of another token; choose another name', wanted.name
+            using errcode = 'GA003';
+    end if;
     -- One registration of a principal, and of a name, at a time.
     perform pg_advisory_xact_lock(x'47414952'::integer, hashtext(the_principal));
     perform pg_advisory_xact_lock(x'47414950'::integer, hashtext(wanted.name));

@@ -15,6 +15,8 @@ package enum JWT {
 
     /// Why a text cannot be the claim `sub`; nil if it can. It must be safe in headers, keys and logs.
     package static func flaw(inUser user: String) -> String? {
+        // A user reads the jobs with her name as their subject, and the subject of a token's job can be its principal.
+        if user.hasPrefix("token:") { return "a user cannot begin with token:" }
         let isPlain = user.unicodeScalars.allSatisfy {
             $0.isASCII && ($0.properties.isAlphabetic || "0123456789._@|:+-".unicodeScalars.contains($0))
         }

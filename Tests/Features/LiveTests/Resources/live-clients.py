@@ -147,8 +147,9 @@ def hidden():
         page("view", origin).closed(4401)
     types = ["usability.record.v1", "memory.search.v1", "mail.send.v1", "rejected", "api.request.v1"]
     clients = [
-        (page("view"), types[4:]), (page("view read:*"), types[:2] + types[4:]), (Client(), types[4:]),
-        (Client(token(scope="view read:memory")), [types[1], types[4]]), (Client(token(scope="topic:job.# read:*")), types),
+        (page("view"), types[4:]), (page("view operate read:*"), types[:2] + types[4:]), (Client(), types[4:]),
+        (Client(token(scope="view operate read:memory")), [types[1], types[4]]),
+        (Client(token(scope="topic:job.# operate read:*")), types), (Client(token(scope="view read:*")), types[4:]),
     ]
     start = [client.subscribe("job.#") for client, _ in clients][0]
     for type in types:
