@@ -42,7 +42,7 @@ private func flaw(_ yaml: String? = nil, _ environment: [String: String] = [:]) 
 /// Valid values of a setting, written as in an environment variable: the bounds of a number, or an example of a text.
 private func samples(_ setting: SettingDescription) -> [String] {
     switch setting.kind {
-    case .text where ["ca_file", "tls_file", "jwt_secret_file"].contains(where: setting.key.hasSuffix): ["/etc/passwd"]
+    case .text where ["ca_file", "tls_file"].contains(where: setting.key.hasSuffix): ["/etc/passwd"]
     case .text: [setting.example ?? setting.fallback ?? "x"]
     case .number(let range): [String(range.lowerBound), String(range.upperBound)]
     case .choice(let choices): choices

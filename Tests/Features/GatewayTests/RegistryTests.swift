@@ -1,3 +1,4 @@
+import AllFeatures
 import FleetModel
 import FleetStack
 import FleetStore
@@ -9,8 +10,12 @@ import TestSupport
 import Testing
 import WebTestKit
 
+import struct FleetHost.Features
+
 @Suite("Service registry", .timeLimit(.minutes(30)))
 struct RegistryTests {
+    private static let internalTypes = Features.standard.all.flatMap(\.internalTypes)
+
     @Test("A watcher sees each change of its service at any server, but no heartbeat")
     func watch() async throws {
         try await HTTPFleet.use(servers: 2, workers: 0, settings: ["GAIA_HTTP_WAITS": "1"]) { web in
@@ -209,7 +214,8 @@ struct RegistryTests {
         }
         try await HTTPFleet.use(definitions: [work]) { web in
             let store = web.fleet.store
-            let allowed = GatewayRoute.Target.jobs(["file", "gaia", "test", "usability"])
+            let subsystems = Self.internalTypes.map { String($0.prefix { $0 != "." }) }
+            let allowed = GatewayRoute.Target.jobs(["file", "gaia", "test"] + subsystems)
             try await store.putRoute(GatewayRoute(prefix: "/run", target: allowed, wait: .seconds(60)))
             try await store.putRoute(GatewayRoute(prefix: "/noop", target: .job("gaia.noop.v1")))
             let app = try await web.addToken("app", "route:/run", "route:/api/status")
@@ -226,7 +232,9 @@ struct RegistryTests {
             #expect(try await send("/gateway/run/gaia.noop.v1", "{}", route: "/noop").isProblem(403, "route:/noop"))
             #expect(try await send("/gateway/run/gaia.noop.v1", "{}", route: "/none").isProblem(404))
             #expect(try await send("/gateway/run/mail.send.v1", "{}").isProblem(403, "does not run"))
-            #expect(try await send("/gateway/run/usability.review.v1", "{}").isProblem(403, "only the fleet"))
+            for type in Self.internalTypes {
+                #expect(try await send("/gateway/run/\(type)", "{}").isProblem(403, "only the fleet"))
+            }
             #expect(try await send("/gateway/run/file.read.v1", "{}", as: user).isProblem(403, "enqueue:file"))
             #expect(try await send("/gateway/status", as: user).isProblem(403, "route:/api/status"))
 
@@ -269,11 +277,11 @@ struct RegistryTests {
             for wrong in [
                 "route add /a\nb --service chat", "route add /a --service gaia-web",
                 "route add /a --job a.b.v1 --public",
-                "route add /a --job usability.review.v1", "route add / --web /",
-                "route add /a --service chat --host pages.example",
+                "route add / --web /", "route add /a --service chat --host pages.example",
             ] {
                 try await place.command(wrong, exits: 64)
             }
+            for type in Self.internalTypes { try await place.command("route add /a --job \(type)", exits: 64) }
             let route = GatewayRoute(
                 host: "api.example", prefix: "/api/run", target: .jobs(["api.request.v1", "file"]), wait: .seconds(5))
             let routes = try await place.withStore { store in

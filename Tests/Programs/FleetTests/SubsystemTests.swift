@@ -49,10 +49,10 @@ struct SubsystemTests {
             if added.contains(page) { continue }
             if pages[page] == nil { pages[page] = try Self.scripts(of: page) }
             let scripts = try #require(pages[page])
-            // An example cannot work if only the leader can prepare the job.
-            let isLeaders = try Self.text(of: page).contains("| `\(type)` | the leading dispatcher enqueues it;")
+            // An example cannot work if only the fleet can prepare the job.
+            let isInternal = Features.standard.all.contains { $0.internalTypes.contains(type) }
             #expect(
-                isLeaders || scripts.contains { $0.contains("--type \(type) ") },
+                isInternal || scripts.contains { $0.contains("--type \(type) ") },
                 "docs/jobs/\(page).md has no example of \(type)")
         }
         try await run(pages)

@@ -394,6 +394,8 @@ def browsers():
     same(call(headers=pages).status, 404)
     same(call("/live/services", None, headers={"Cookie": pages["Cookie"]}).status, 303)
 
+    if not (Path(__file__).parents[4] / "Sources/Features/Memory").exists():
+        return
     memory = '{"user": "mina", "content": "Likes chess"}'
     same(call("/api/memory", "gaia_tutor", memory, {"Content-Type": "application/json"}).status, 201)
     seen = [call("/api/memory/context?user=mina", key) for key in ("gaia_tutor", "gaia_other", KEY, None)]

@@ -1,5 +1,6 @@
 """Clients of live events, for LiveTests: live-clients.py SCENARIO... They use only libraries that are not ours."""
 import hashlib, json, os, re, signal, socket, subprocess, sys, time, urllib.error, urllib.request
+from pathlib import Path
 
 import jwt, pika
 from websockets.exceptions import ConnectionClosed
@@ -145,11 +146,16 @@ def hidden():
 
     for origin in None, "null", "http://evil.test", URLS[1]:
         page("view", origin).closed(4401)
-    types = ["usability.record.v1", "memory.search.v1", "mail.send.v1", "rejected", "api.request.v1"]
+    # These features can be deleted.
+    features = Path(__file__).parents[4] / "Sources/Features"
+    usability = ["usability.record.v1"] if (features / "Usability").exists() else []
+    memory = ["memory.search.v1"] if (features / "Memory").exists() else []
+    plain = ["api.request.v1"]
+    types = usability + memory + ["mail.send.v1", "rejected"] + plain
     clients = [
-        (page("view"), types[4:]), (page("view operate read:*"), types[:2] + types[4:]), (Client(), types[4:]),
-        (Client(token(scope="view operate read:memory")), [types[1], types[4]]),
-        (Client(token(scope="topic:job.# operate read:*")), types), (Client(token(scope="view read:*")), types[4:]),
+        (page("view"), plain), (page("view operate read:*"), usability + memory + plain), (Client(), plain),
+        (Client(token(scope="view operate read:memory")), memory + plain),
+        (Client(token(scope="topic:job.# operate read:*")), types), (Client(token(scope="view read:*")), plain),
     ]
     start = [client.subscribe("job.#") for client, _ in clients][0]
     for type in types:
@@ -158,6 +164,8 @@ def hidden():
         same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
         client.subscribe("job.#", start)
         same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
+    if not usability:
+        return
     teacher = page("class:7b")
     teacher.subscribe("class.7b.#")
     for pattern in "class.8a.#", "class.*.#", "job.#":
