@@ -45,12 +45,13 @@ final class RecordedWorkflows: JobWorkflows {
     var enqueued: [EnqueuedJob] { recorded.withLock { $0.jobs } }
 
     func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by _: JobContext
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by context: JobContext
     ) throws {
         try recorded.withLock { recorded in
             // A copy, because the ledger takes all jobs or none.
             var changed = recorded
-            for document in jobs {
+            for given in jobs {
+                let document = given.with { $0.subject = $0.subject ?? context.subject }
                 let (job, payload) = (document.job, document.payload)
                 do {
                     _ = try JobDocument(

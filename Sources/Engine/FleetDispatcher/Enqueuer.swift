@@ -117,8 +117,8 @@ package struct Enqueuer: Sendable {
     package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
 
     private func refusals(of documents: [JobDocument]) async -> [String?] {
-        // Without the database, the schema that was last read decides.
-        await known.check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? [] }
+        // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
+        await known.check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? ["true"] }
     }
 
     private typealias Entry = (line: Int, document: JobDocument)

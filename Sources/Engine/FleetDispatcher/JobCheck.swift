@@ -57,8 +57,11 @@ package struct JobCheck: Sendable {
     }
 
     private func flaw(in document: JobDocument) -> String? {
-        if let known = foreign[document.job.type] { return known.schema.flaw(in: RawJSON(unchecked: document.payload)) }
-        do { _ = try own[document.job.type]?.definition.prepare(document.job.payload) } catch { return "\(error)" }
+        let known = foreign[document.job.type]
+        let flaw = known?.schema.flaw(in: RawJSON(unchecked: document.payload))
+        guard known == nil || flaw != nil, let definition = own[document.job.type]?.definition else { return flaw }
+        // A type's code can take more than its schema says, such as a batch with one invalid entry.
+        do { _ = try definition.prepare(document.job.payload) } catch { return flaw ?? "\(error)" }
         return nil
     }
 }

@@ -41,13 +41,14 @@ extension FleetConfiguration {
     /// The logger of this program.
     package var logger: Logger { logger("gaia") }
 
-    package func dispatcher(name: String?) throws -> DispatcherConfiguration {
+    package func dispatcher(name: String?) async throws -> DispatcherConfiguration {
         let process = ProcessInfo.processInfo
         let name = name ?? "dispatcher-\(process.hostName)-\(process.processIdentifier)"
         var configuration = DispatcherConfiguration(
             amqp: try amqp(name), database: try database(name), name: name, subsystems: features.subsystems)
         configuration.schemas = features.schemas
         configuration.jobCheck = features.jobCheck
+        configuration.jobCheck.add(try await features.definitions())
         configuration.duties = features.duties(self)
         configuration.settings = try settings(DispatcherSettings.self)
         configuration.shared = shared

@@ -73,7 +73,7 @@ struct DispatcherCommand: AsyncParsableCommand {
     func run() async throws {
         try await report {
             let loaded = try settings.load()
-            let configuration = try loaded.dispatcher(name: name)
+            let configuration = try await loaded.dispatcher(name: name)
             if try loaded.settings(HTTPSettings.self).listen != nil {
                 loaded.logger.info("http.listen is set, but a dispatcher does not use it: gaia web serves the HTTP API")
             }

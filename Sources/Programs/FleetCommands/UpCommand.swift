@@ -33,7 +33,7 @@ extension FleetConfiguration {
     ///
     /// - Parameter introduction: printed when all are ready.
     package func runAll(saying introduction: [PrintableText] = ["In another terminal:"]) async throws {
-        let configuration = try dispatcher(name: nil)
+        let configuration = try await dispatcher(name: nil)
         let token = AccessSecret.random()
         let steps = try await withStore("gaia up") { store in
             let steps = try await store.migrate(features.schemas)

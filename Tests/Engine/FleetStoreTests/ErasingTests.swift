@@ -59,6 +59,24 @@ struct ErasingTests {
         }
     }
 
+    @Test("A delayed or paused job of an erased person is answered at once, and does not stop those of others")
+    func waiting() async throws {
+        try await Ledger.with { ledger in
+            #expect(try await Self.erase("zoe", ledger) == 0)
+            let delayed = [("delayed", "zoe"), ("other", "ben")].map { key, subject in
+                ScheduleRequest(job: Self.request(key, for: subject, "{}").job, payload: "{}", delay: .seconds(3_600))
+            }
+            #expect(try await ledger.store.schedule(delayed) == [.scheduled, .scheduled])
+            _ = try await ledger.store.hold([Self.request("held", for: "zoe")])
+            try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'sql', '1 day', subject => 'zoe')")
+            for key in ["delayed", "held", "sql"] {
+                #expect(try await ledger.record(key).state == "cancelled")
+                #expect(try await ledger.scheduledJob(key)?.reason == "answer", "\(key)")
+            }
+            #expect(try await ledger.scheduledJob("other")?.reason == "scheduled")
+        }
+    }
+
     @Test("A job for several people goes on without the erased one, and other members are not searched")
     func shared() async throws {
         try await Ledger.with { ledger in

@@ -25,6 +25,12 @@ struct JobGrantTests {
         }
     }
 
+    /// ``Work`` with a schema.
+    private struct Typed: JobParameters {
+        static let type = Work.type
+        static let schema = JSONSchema.inferred(from: Work.self)
+    }
+
     private static let later = #", "delay_ms": 3600000"#
 
     @Test("Each job of a request, and each option that reaches further, needs its grant")
@@ -122,7 +128,8 @@ struct JobGrantTests {
 
     @Test("An invalid payload is refused before it is enqueued, with the same answer at every entrance")
     func payloads() async throws {
-        try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { web in
+        let typed = JobDefinition(Typed.self) { (_: Typed, _: JobContext) async throws -> Void in }
+        try await HTTPFleet.use(definitions: [typed]) { web in
             let job = #"{"type": "test.work.v1", "key": "k", "payload": {"text": 5}}"#
             let single = try await web.post(job)
             #expect(single.isProblem(422, "'text' is not of type string"), "\(single)")

@@ -64,12 +64,15 @@ with arrived as (
         or j.state = 'running' and not exists (
             select from gaia.worker w
             where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))
-    returning j.subsystem, j.key
+    returning j.subsystem, j.key, j.state
 ), scheduled as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, now() + interval '100 years', 'held' from held order by subsystem, key
+    -- The job of an erased person ends when it is stored.
+    select subsystem, key, case state when 'cancelled' then now() else now() + interval '100 years' end,
+        case state when 'cancelled' then 'answer' else 'held' end
+    from held order by subsystem, key
     on conflict (subsystem, key) do update
-    set due_at = excluded.due_at, reason = 'held', worker = null, epoch = null
+    set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null
 )
 select subsystem, key from held;
 

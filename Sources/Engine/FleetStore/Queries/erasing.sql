@@ -20,7 +20,8 @@ select gaia.erase_jobs($1, $2);
 
 -- name: eraseJobsLeft
 -- $1 id
-select count(*) from gaia.job where subject in ($1::text, 'user:' || $1) or people @> array[hashtextextended($1, 0)];
+select count(*) from gaia.job
+where subject in ($1::text, 'user:' || $1) or people && array[hashtextextended($1, 0), hashtextextended('user:' || $1, 0)];
 
 -- name: eraseSchedules
 -- Removes the schedules of erased people, and their entries in the schedules that they share with others.

@@ -28,7 +28,9 @@ with wanted as (
     returning subsystem, key, not_before
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, not_before, 'scheduled' from made order by subsystem, key
+    -- The job of an erased person ends when it is stored.
+    select subsystem, key, coalesce(not_before, now()), case when not_before is null then 'answer' else 'scheduled' end
+    from made order by subsystem, key
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
 )
 select subsystem, key from made;

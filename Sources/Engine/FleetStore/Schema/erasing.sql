@@ -152,7 +152,7 @@ begin
     select array_agg(subsystem), array_agg(key), array_agg(state) into subsystems, keys, states
     from (
         select subsystem, key, state from gaia.job
-        where subject in (id, 'user:' || id) or people @> array[hashtextextended(id, 0)]
+        where subject in (id, 'user:' || id) or people && array[hashtextextended(id, 0), hashtextextended('user:' || id, 0)]
         limit jobs_max
         for no key update skip locked
     ) j;

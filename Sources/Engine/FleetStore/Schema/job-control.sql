@@ -40,6 +40,7 @@ language plpgsql as $$
 declare
     the_subsystem text := split_part(type, '.', 1);
     made boolean;
+    has_ended boolean;
     existing gaia.job;
     is_same boolean;
 begin
@@ -77,7 +78,7 @@ begin
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
             'sql', now() + delay, deadline, backoff, urgent)
         on conflict on constraint job_pkey do nothing
-        returning true into made;
+        returning true, finished_at is not null into made, has_ended;
         exit when made;
         continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
         select j.* into existing from gaia.job j where j.subsystem = the_subsystem and j.key = key;
@@ -85,7 +86,10 @@ begin
         exit when found;
     end loop;
     if made then
-        insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, key, now() + delay, 'scheduled');
+        -- The job of an erased person ends when it is stored.
+        delay := case when has_ended then '0' else delay end;
+        insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+        values (the_subsystem, key, now() + delay, case when has_ended then 'answer' else 'scheduled' end);
         if delay = interval '0' then
             perform pg_notify('gaia_scheduled_job', '');
         end if;

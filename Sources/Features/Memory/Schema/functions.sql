@@ -244,7 +244,8 @@ begin
     update gaia.job
     set payload = '{"content":"(deleted)","query":"(deleted)","user":"(deleted)"}',
         output = case when output is not null then '{"deleted":true}' end
-    where subsystem = 'memory' and key = any (keys);
+    -- An erased job is empty already, and its repeats need the payload that its hash stands for.
+    where subsystem = 'memory' and key = any (keys) and not erased;
 
     if the_id is null then
         delete from gaia.memory_user where id = u.id;
