@@ -9,14 +9,15 @@ language sql stable as $$ select sha256(convert_to(id, 'UTF8')) $$;
 -- Which of these people are erased. Call it in each transaction that stores data about them: `gaia forget` waits for the
 -- transactions that hold this lock, because they may have got their answer before the erasure. The lock class spells "GAIE".
 create or replace function gaia.erased_among(ids text[]) returns text[]
-language plpgsql set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 begin
     perform pg_advisory_xact_lock_shared(1195460933, 0);
     return array(
         select id from unnest(ids) id
         -- The principal user:ID is the same person as ID.
         where exists (
-            select from gaia.erased_person where hash in (gaia.person_hash(id), gaia.person_hash(substring(id from '^user:(.*)')))
+            select from gaia.erased_person
+            where hash in (gaia.person_hash(id), case when starts_with(id, 'user:') then gaia.person_hash(substr(id, 6)) end)
             offset 0));
 end $$;
 
@@ -114,7 +115,10 @@ begin
                 'worker', '', 'at', gaia.time_text(now())));
         end if;
     end if;
-    new.people := (select array_agg(hashtextextended(id, 0)) from unnest(people) id);
+    new.people := null;
+    if people is not null then
+        new.people := (select array_agg(hashtextextended(id, 0)) from unnest(people) id);
+    end if;
     return new;
 end $$;
 
