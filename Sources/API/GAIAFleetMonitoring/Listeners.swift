@@ -40,7 +40,9 @@ extension FleetConfiguration {
     }
 
     /// Nil if the setting `admin.NAME` and its file are not set.
-    private func bearerToken(_ name: String, _ token: String?, _ file: String?) throws(ConfigurationError) -> BearerToken? {
+    private func bearerToken(_ name: String, _ token: String?, _ file: String?) throws(ConfigurationError)
+        -> BearerToken?
+    {
         guard let text = try secret("admin", token, file, named: name) else { return nil }
         do { return try BearerToken(text) } catch {
             throw ConfigurationError("admin.\(name)\(token == nil ? "_file" : "")", "\(error)")

@@ -61,7 +61,8 @@ package final class LiveHub: WebPart {
         let total = max(1, configuration.connectionsMax * 3 / 4)
         clients = Share(
             "clients of live events", total: total, perPrincipal: min(settings.principalClients, max(1, total / 2)),
-            perStranger: min(LiveSettings.refusedMax, total / 8), setting: "live.principal_clients and http.connections")
+            perStranger: min(LiveSettings.refusedMax, total / 8), setting: "live.principal_clients and http.connections"
+        )
         publishBytes = Share(
             "bytes of unconfirmed events", total: LiveSettings.publishBytesMax,
             perPrincipal: LiveSettings.principalPublishBytesMax, setting: "docs/live.md")
@@ -213,7 +214,9 @@ package final class LiveHub: WebPart {
 
     package var routes: [RouteGroup] {
         let publish = Route(.post, needs: .scoped("publish"), query: ["topic"]) { try await self.publish($0) }
-        let follow = Route(.get, needs: .scoped("topic"), query: ["topic", "after", "access_token"], answersHead: false) {
+        let follow = Route(
+            .get, needs: .scoped("topic"), query: ["topic", "after", "access_token"], answersHead: false
+        ) {
             try self.eventStream($0)
         }
         let list = Route(.get, needs: .grant(.operate), query: ["after", "limit", "user"]) {

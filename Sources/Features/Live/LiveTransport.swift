@@ -27,7 +27,8 @@ struct LiveClose: Error {
 
     init(_ problem: Problem) {
         switch problem.status {
-        case .unauthorized: self.init(.unauthorized, problem.detail, retry: problem.code == "grants_changed" ? 1_000 : nil)
+        case .unauthorized:
+            self.init(.unauthorized, problem.detail, retry: problem.code == "grants_changed" ? 1_000 : nil)
         case .forbidden: self.init(.forbidden, problem.detail)
         case .tooManyRequests, .serviceUnavailable: self.init(.busy, problem.detail, retry: .random(in: 5_000...15_000))
         default: self.init(.invalid, problem.detail)

@@ -88,7 +88,11 @@ package struct PullClient: Sendable {
             (name: "Authorization", value: "Bearer \(token)"), (name: "Content-Type", value: "application/json"),
         ]
         return try await RetryLoop(cap: .seconds(1), limit: patience)(
-            isHopeless: { ($0 as? Failure).map { $0.status < 500 && (![408, 429].contains($0.status) || $0.code == .tooManyWorkers) } ?? false },
+            isHopeless: {
+                ($0 as? Failure).map {
+                    $0.status < 500 && (![408, 429].contains($0.status) || $0.code == .tooManyWorkers)
+                } ?? false
+            },
             {
                 let url = urls[tries % urls.count] + path + (wait > 0 ? "?wait=\(wait)" : "")
                 tries += 1

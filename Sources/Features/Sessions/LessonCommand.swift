@@ -43,7 +43,9 @@ struct LessonCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let isClosed = try await settings.load().withMigratedStore("gaia lesson") { store in
-                    try await store.recordCommand("set lesson", on: name) { try await store.putLesson(name, title: title) }
+                    try await store.recordCommand("set lesson", on: name) {
+                        try await store.putLesson(name, title: title)
+                    }
                 }
                 Terminal.print(
                     isClosed
@@ -64,7 +66,9 @@ struct LessonCommand: AsyncParsableCommand {
             try await report {
                 try await settings.load().withMigratedStore("gaia lesson") { store in
                     _ = try await find(name, store)
-                    try await store.recordCommand("open lesson", on: name) { try await store.putLesson(name, isClosed: false) }
+                    try await store.recordCommand("open lesson", on: name) {
+                        try await store.putLesson(name, isClosed: false)
+                    }
                 }
                 Terminal.print("the lesson \(name) is open")
             }
@@ -136,7 +140,7 @@ struct LessonCommand: AsyncParsableCommand {
                 try await settings.load().withMigratedStore("gaia lesson") { store in
                     _ = try await find(name, store)
                     let verb = cancel ? "close and cancel lesson" : "close lesson"
- try await store.recordCommand(verb, on: name) { try await store.putLesson(name, isClosed: true) }
+                    try await store.recordCommand(verb, on: name) { try await store.putLesson(name, isClosed: true) }
                     Terminal.print("the lesson \(name) is closed")
                     if cancel { Terminal.print("\(try await cancelTasks(store)) tasks were cancelled") }
                 }

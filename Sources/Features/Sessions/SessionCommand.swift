@@ -93,10 +93,10 @@ struct SessionCommand: AsyncParsableCommand {
             try await report {
                 try await settings.load().withMigratedStore("gaia session") { store in
                     try await store.recordCommand("answer", on: name) {
-                    if try await store.answer(session: name, with: text) { return }
-                    if try await store.sessions(named: name).isEmpty { throw missing(name) }
-                    throw ProcessFailure(.refused, "\(name) has not asked anything")
-}
+                        if try await store.answer(session: name, with: text) { return }
+                        if try await store.sessions(named: name).isEmpty { throw missing(name) }
+                        throw ProcessFailure(.refused, "\(name) has not asked anything")
+                    }
                 }
                 Terminal.print("\(name) gets the answer with its next heartbeat")
             }

@@ -140,7 +140,8 @@ struct CronCommand: AsyncParsableCommand {
                 Terminal.print(Terminal.table(["schedule", schedule.name], facts.map { [$0.0, $0.1] }))
                 guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
                 let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
-                    let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(job: tick.job.flatMap { JobIdentity($0) })
+                    let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(
+                        job: tick.job.flatMap { JobIdentity($0) })
                     return [tick.tick, tick.reason, why ?? ""]
                 }
                 Terminal.print("\n" + Terminal.table(["skipped tick", "reason", "why"], rows))

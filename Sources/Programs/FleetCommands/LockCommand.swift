@@ -64,15 +64,16 @@ struct LockCommand: AsyncParsableCommand {
             try await report {
                 let taken = try await settings.load().withMigratedStore("gaia lock release") { [name, token] store in
                     try await store.recordCommand("release lock", on: name) {
-if let taken = try await store.forceLock(name, token: token) { return taken }
-                    guard let held = try await store.locks(named: name).first else {
-                        throw ProcessFailure(.notFound, "the lock '\(name)' is not held; to see all: gaia lock list")
+                        if let taken = try await store.forceLock(name, token: token) { return taken }
+                        guard let held = try await store.locks(named: name).first else {
+                            throw ProcessFailure(
+                                .notFound, "the lock '\(name)' is not held; to see all: gaia lock list")
+                        }
+                        throw ProcessFailure(
+                            .notFound,
+                            "the lock '\(name)' has another token: \(held.holder) holds it with token \(held.token)"
+                        )
                     }
-                    throw ProcessFailure(
-                        .notFound,
-                        "the lock '\(name)' has another token: \(held.holder) holds it with token \(held.token)"
-                    )
-}
                 }
                 let worker = taken.worker.map { " on \($0)" } ?? ""
                 Terminal.print(

@@ -41,7 +41,8 @@ extension JobCommand {
                         try await Self.republish(key, subsystem, store)
                     } else {
                         isComplete = try await store.recordCommand("republish", on: "all lost jobs") {
-try await Self.compare(store, settings, within: timeout ?? .seconds(30)) }
+                            try await Self.compare(store, settings, within: timeout ?? .seconds(30))
+                        }
                     }
                     if try await store.leader()?.leads != true {
                         Terminal.print(

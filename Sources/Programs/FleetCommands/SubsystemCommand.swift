@@ -51,7 +51,9 @@ struct SubsystemCommand: AsyncParsableCommand {
             try loaded.features.require(subsystems: [name])
             try await loaded.withMigratedStore("gaia subsystem") { store in
                 let workers = try choose(try await SubsystemCommand.workers(loaded.features, store)[name])
-                try await store.recordCommand("\(verb) subsystem", on: name) { try await serve(by: workers, loaded.features, store) }
+                try await store.recordCommand("\(verb) subsystem", on: name) {
+                    try await serve(by: workers, loaded.features, store)
+                }
                 Terminal.print("\(workers.text) workers serve \(name)")
             }
             return loaded
@@ -211,9 +213,9 @@ struct SubsystemCommand: AsyncParsableCommand {
                         throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; see: gaia subsystem list")
                     }
                     try await store.recordCommand("remove subsystem", on: name) {
-                    try await Self.deleteQueues(of: name, store, try loaded.amqp("gaia subsystem"))
-                    _ = try await store.forget(type: name)
-}
+                        try await Self.deleteQueues(of: name, store, try loaded.amqp("gaia subsystem"))
+                        _ = try await store.forget(type: name)
+                    }
                 }
                 Terminal.print("\(name) was removed")
             }

@@ -12,7 +12,8 @@ struct TokenCommand: AsyncParsableCommand {
         let kinds = GrantKinds(Features.ofProgram.all.flatMap(\.grants)).all
         return CommandConfiguration(
             commandName: "token", abstract: "Manage the tokens of applications, workers, services and people.",
-            discussion: "The grants (docs/tokens.md):\n" + kinds.map { "  \($0.usage): \($0.help)" }.joined(separator: "\n"),
+            discussion: "The grants (docs/tokens.md):\n"
+                + kinds.map { "  \($0.usage): \($0.help)" }.joined(separator: "\n"),
             subcommands: [Add.self, Change.self, List.self, Rotate.self, Remove.self, Sign.self, Revoke.self])
     }
 
@@ -36,11 +37,13 @@ struct TokenCommand: AsyncParsableCommand {
                 try await loaded.withMigratedStore("gaia token") { store in
                     for grant in grants { try await loaded.features.grants.check(grant, in: store) }
                     try await store.recordCommand("add token", on: name) {
-                        guard try await store.addToken(name, secret: secret, grants: grants, limits: limits.value) != nil
+                        guard
+                            try await store.addToken(name, secret: secret, grants: grants, limits: limits.value) != nil
                         else {
                             throw ProcessFailure(
                                 .refused,
-                                "there is already a token '\(name)'; choose another name, or run: gaia token rotate \(name)")
+                                "there is already a token '\(name)'; choose another name, or run: gaia token rotate \(name)"
+                            )
                         }
                     }
                 }
@@ -61,7 +64,9 @@ struct TokenCommand: AsyncParsableCommand {
         @Flag(help: "Remove its expiry.") var neverExpires = false
 
         func validate() throws {
-            if neverExpires, limits.expires != nil { throw ValidationError("give --expires or --never-expires, not both") }
+            if neverExpires, limits.expires != nil {
+                throw ValidationError("give --expires or --never-expires, not both")
+            }
             if rights.isEmpty, !neverExpires, limits.expires == nil, limits.rate == nil, limits.quota == nil {
                 throw ValidationError("give --grant, --role, --expires, --never-expires, --rate or --quota")
             }
@@ -145,7 +150,8 @@ struct TokenCommand: AsyncParsableCommand {
     struct Remove: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Remove a token.",
-            discussion: "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing.")
+            discussion:
+                "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String
@@ -211,7 +217,8 @@ struct GrantOptions: ParsableArguments {
     private static let bytesMax = 5_000
 
     @Option(
-        help: ArgumentHelp("A right, such as enqueue:mail; can be repeated. See 'gaia help token'.", valueName: "grant"),
+        help: ArgumentHelp(
+            "A right, such as enqueue:mail; can be repeated. See 'gaia help token'.", valueName: "grant"),
         transform: { try Grant(parsing: $0) })
     var grant: [Grant] = []
     @Option(help: "A set of grants.") var role: TokenRole?
@@ -251,7 +258,8 @@ struct TokenLimitOptions: ParsableArguments {
     private static func limit(_ text: String, per unit: String) throws -> Int64 {
         if text == "none" { return 0 }
         let parts = text.split(separator: "/", omittingEmptySubsequences: false)
-        guard parts.count == 2, parts[1] == unit, let count = Int64(parts[0]), (1...1_000_000_000).contains(count) else {
+        guard parts.count == 2, parts[1] == unit, let count = Int64(parts[0]), (1...1_000_000_000).contains(count)
+        else {
             throw ValidationError("write a number from 1 to 1000000000 and /\(unit), such as 50/\(unit); or none.")
         }
         return count

@@ -115,7 +115,9 @@ package final class Site: Pages, Service {
             return fields
         }
         do {
-            guard let caller = try request.caller.get() else { return try await answerAnybody(request, form(Self.signInBytesMax)) }
+            guard let caller = try request.caller.get() else {
+                return try await answerAnybody(request, form(Self.signInBytesMax))
+            }
             user = caller
             return try await answer(
                 request, PageContext(site: self, user: caller, path: request.path, fields: form(Self.formBytesMax)))

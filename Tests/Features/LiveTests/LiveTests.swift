@@ -44,7 +44,9 @@ struct LiveTests {
 
     @Test("Clients get only what their tokens allow, as long as these are valid, and cannot take the places of others")
     func topics() async throws {
-        try await run("patterns", "permissions", "tokens", "invalid", "hostile", "acknowledgements", "hidden", "endings", "greedy", servers: 2, settings: ["GAIA_PAGES_HIDDEN_TYPES": "mail.send.v1"])
+        try await run(
+            "patterns", "permissions", "tokens", "invalid", "hostile", "acknowledgements", "hidden", "endings",
+            "greedy", servers: 2, settings: ["GAIA_PAGES_HIDDEN_TYPES": "mail.send.v1"])
     }
 
     @Test("Clients that are slow or come back get every event once, also from another process")

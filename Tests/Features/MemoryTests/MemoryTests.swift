@@ -24,9 +24,11 @@ struct MemoryTests {
                 ]
                 try await HTTPFleet.use(servers: servers, workers: 0, settings: settings) { web in
                     let secret = try await web.addToken("tutor", "memory", "enqueue:memory")
-                    let statement = PostgresStatement(name: "principal", sql: "select principal from gaia.token where name = 'tutor'")
+                    let statement = PostgresStatement(
+                        name: "principal", sql: "select principal from gaia.token where name = 'tutor'")
                     let principal: String = try await web.fleet.store.pool.execute(statement).single().get(0)
-                    try await body(Client(web: web, server: server, settings: settings, secret: secret, principal: principal))
+                    try await body(
+                        Client(web: web, server: server, settings: settings, secret: secret, principal: principal))
                 }
             }
         }
@@ -113,8 +115,12 @@ struct MemoryTests {
             try await eventually("the access count") {
                 try await client("GET", "?user=ada&tags=pet").json["memories"]?[0]?["accesses"]?.int == 1
             }
-            #expect(try await client.gaia("memory", "search", "ada", "dog", "--principal", "token:tutor").contains("Has a dog"))
-            #expect(try await client.gaia("memory", "remove", "bo", "\(cat)", "--principal", "token:tutor").contains("another user"))
+            #expect(
+                try await client.gaia("memory", "search", "ada", "dog", "--principal", "token:tutor").contains(
+                    "Has a dog"))
+            #expect(
+                try await client.gaia("memory", "remove", "bo", "\(cat)", "--principal", "token:tutor").contains(
+                    "another user"))
             #expect(try await client("DELETE", "?user=ada").json["deleted"]?.int == 2)
             #expect(try await client("GET", "/\(tea)").isProblem(404))
         }
@@ -124,7 +130,9 @@ struct MemoryTests {
     func principals() async throws {
         try await Client.use { client in
             let web = client.web
-            let (ada, body) = (HTTPFleet.jwt("ada", "memory", "enqueue:memory"), #"{"user": "ada", "content": "Likes tea"}"#)
+            let (ada, body) = (
+                HTTPFleet.jwt("ada", "memory", "enqueue:memory"), #"{"user": "ada", "content": "Likes tea"}"#
+            )
             let (bo, cat) = (HTTPFleet.jwt("bo", "memory", "enqueue:memory"), try await client.add("Has a cat"))
             #expect(try await client("POST", "", body, as: ada).status == 201)
             #expect(try await client("GET", "/\(cat)", as: ada).isProblem(404))
@@ -137,10 +145,14 @@ struct MemoryTests {
 
             try await web.fleet.store.remember(subsystems: ["memory"])
             let admin = HTTPFleet.token
-            let (store, embed) = (#""memory.store.v1", "payload": \#(body)"#, #""memory.embed.v1", "payload": {"model": "m", "dimensions": 1}"#)
+            let (store, embed) = (
+                #""memory.store.v1", "payload": \#(body)"#,
+                #""memory.embed.v1", "payload": {"model": "m", "dimensions": 1}"#
+            )
             let jobs: [(secret: String, job: String, subject: String?, isAccepted: Bool)] = [
                 (client.secret, store, "user:ada", false), (client.secret, store, nil, false),
-                (HTTPFleet.jwt(client.principal, "memory", "enqueue:memory"), store, nil, false), (admin, embed, nil, false),
+                (HTTPFleet.jwt(client.principal, "memory", "enqueue:memory"), store, nil, false),
+                (admin, embed, nil, false),
                 (client.secret, store, client.principal, true), (admin, store, "user:ada", true),
             ]
             for (number, (secret, job, subject, isAccepted)) in jobs.enumerated() {
@@ -165,7 +177,9 @@ struct MemoryTests {
                     try await session.script("begin; lock table gaia.memory_user")
                     let query = Array(#"{"user": "ada", "query": "cat"}"#.utf8)
                     try await fleet.enqueue(
-                        (1...4).map { Job(type: "memory.search.v1", key: "s\($0)", payload: query, subject: "user:\($0)") })
+                        (1...4).map {
+                            Job(type: "memory.search.v1", key: "s\($0)", payload: query, subject: "user:\($0)")
+                        })
                     let waiters = PostgresStatement(
                         name: "waiters",
                         sql: """
@@ -173,7 +187,8 @@ struct MemoryTests {
                             and database = (select oid from pg_database where datname = current_database())
                             """)
                     try await eventually("three searches to wait") { try await session.execute(waiters).count == 3 }
-                    let rating = #"{"app": "maths", "class": "7b", "learner": "u17", "lesson": "fractions", "rating": 2}"#
+                    let rating =
+                        #"{"app": "maths", "class": "7b", "learner": "u17", "lesson": "fractions", "rating": 2}"#
                     try await fleet.enqueue([Job(type: "usability.rate.v1", key: "other", payload: Array(rating.utf8))])
                     #expect(try await fleet.mailbox.result(of: "other").outcome == "succeeded")
                     try await session.script("rollback")

@@ -32,7 +32,9 @@ struct MemoryStoreTests {
             try await withThrowingTaskGroup(of: Void.self) { group in
                 for number in 0..<20 {
                     group.addTask {
-                        do { try await memories.add("cat", user: "u\(number)") } catch let error as MemoryError where error.kind == .full {}
+                        do { try await memories.add("cat", user: "u\(number)") } catch let error as MemoryError
+                            where error.kind == .full
+                        {}
                     }
                 }
                 try await group.waitForAll()
@@ -44,7 +46,8 @@ struct MemoryStoreTests {
 
             let long = String(repeating: "x", count: 1_000)
             let id = try await store.store(.init(user: "bo", content: "short"), as: "user:bo").memory.id
-            #expect(await Self.refusal { try await store.store(.init(user: "bo", content: long), as: "user:bo") } == .full)
+            #expect(
+                await Self.refusal { try await store.store(.init(user: "bo", content: long), as: "user:bo") } == .full)
             #expect(await Self.refusal { try await store.change(id, .init(content: long), as: "user:bo") } == .full)
             _ = try await store.delete(user: "bo", as: "user:bo")
             #expect(try await memories.column("select principal from gaia.memory_usage") == [Memories.principal])

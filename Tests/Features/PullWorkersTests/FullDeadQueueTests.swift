@@ -39,7 +39,9 @@ struct FullDeadQueueTests {
             var missing = Set(invalid.map(\.key))
             while !missing.isEmpty {
                 // The broker can move a message twice.
-                for message in try await fleet.dead(missing.count) { missing.remove(message.properties.messageID ?? "") }
+                for message in try await fleet.dead(missing.count) {
+                    missing.remove(message.properties.messageID ?? "")
+                }
             }
         }
     }

@@ -35,7 +35,8 @@ struct RemoteCommandTests {
             try await remote("pause test --reason why", saying: "test is paused")
             try await remote("limit set api.host.* --rate 2.5 --concurrency 3", saying: "2.50 per second")
             try await remote("limit close mail --for 1h", saying: "mail is closed until")
-            try await remote(#"cron set a/b --every @yearly --type test.work.v1 --payload {"text":"a"}"#, saying: "next")
+            try await remote(
+                #"cron set a/b --every @yearly --type test.work.v1 --payload {"text":"a"}"#, saying: "next")
             try await remote("cron pause a/b", saying: "a/b: paused")
             for line in ["pause", "limit list", "cron list --json", "cron show a/b", "job show test/now"] {
                 #expect(try await remote(line) == local(line))
@@ -85,14 +86,16 @@ struct RemoteCommandTests {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in
             try await web.fleet.store.put(
                 CronSchedule(
-                    name: "bell", expression: CronExpression("@yearly"), type: Work.type, payload: #"{"text":"secret"}"#))
+                    name: "bell", expression: CronExpression("@yearly"), type: Work.type, payload: #"{"text":"secret"}"#
+                ))
             let token = "Bearer \(try await web.addToken("bob", "view", "operate"))"
             for path in ["/v1/schedules", "/v1/schedules/bell"] {
                 let hidden = try await web.http.send("GET", web.url + path, authorization: token)
                 #expect(hidden.status == 200 && !hidden.text.contains("secret"), "\(hidden)")
                 #expect(try await web.get(path).text.contains("secret"))
             }
-            let run = try await web.http.send("POST", web.url + "/v1/schedules/bell/run", body: "{}", authorization: token)
+            let run = try await web.http.send(
+                "POST", web.url + "/v1/schedules/bell/run", body: "{}", authorization: token)
             #expect(run.isProblem(403, "enqueue:test.work.v1"), "\(run)")
         }
     }

@@ -78,7 +78,9 @@ struct ForgetTests {
             }
             if Self.has("live") { try await checkStream(fleet) }
             for process in logs { #expect(Self.traces(in: process.capturedOutput) == []) }
-            for queue in ["gaia.jobs.test", "gaia.jobs.gaia", "gaia.dead"] { #expect(try await fleet.leftover(in: queue) == 0) }
+            for queue in ["gaia.jobs.test", "gaia.jobs.gaia", "gaia.dead"] {
+                #expect(try await fleet.leftover(in: queue) == 0)
+            }
         }
     }
 

@@ -111,7 +111,9 @@ extension FleetStore {
     }
 
     /// - Returns: its secret.
-    package func addTestToken(_ name: String, _ grants: [String], limits: TokenLimits = TokenLimits()) async throws -> String {
+    package func addTestToken(_ name: String, _ grants: [String], limits: TokenLimits = TokenLimits()) async throws
+        -> String
+    {
         let secret = AccessSecret.random()
         let id = try await addToken(name, secret: secret, grants: grants.map { try Grant(parsing: $0) }, limits: limits)
         guard id != nil else { throw WaitTimeout("a free name: there is already a token \(name)") }
@@ -211,7 +213,8 @@ package enum HTTPInProcess {
     ///   - parts: nil for those of all features.
     ///   - routes: gets the routes of the parts.
     package static func use(
-        _ place: Isolated, parts: [any WebPart]? = nil, routes: ObservedValue<[RouteSummary]>? = nil, configure: (inout HTTPConfiguration) -> Void = { _ in },
+        _ place: Isolated, parts: [any WebPart]? = nil, routes: ObservedValue<[RouteSummary]>? = nil,
+        configure: (inout HTTPConfiguration) -> Void = { _ in },
         isolation: isolated (any Actor)? = #isolation, _ body: (HTTPAddress) async throws -> Void
     ) async throws {
         var configuration = HTTPConfiguration(

@@ -121,7 +121,9 @@ struct AdminTests {
             let token = "a-token-of-some-length"
             try await ProgramGroup.use(environment: place.environment) { programs in
                 let previous = "the-token-that-was-used-before"
-                let settings = ["GAIA_ADMIN_LISTEN": "0.0.0.0:0", "GAIA_ADMIN_TOKEN": token, "GAIA_ADMIN_PREVIOUS_TOKEN": previous]
+                let settings = [
+                    "GAIA_ADMIN_LISTEN": "0.0.0.0:0", "GAIA_ADMIN_TOKEN": token, "GAIA_ADMIN_PREVIOUS_TOKEN": previous,
+                ]
                 let worker = try await programs.serve("worker", "guarded", settings)
                 var page = try await AdminClient(of: worker)
                 for path in ["/livez", "/readyz"] { try await page.awaitOK(path) }
@@ -141,7 +143,10 @@ struct AdminTests {
                 (["GAIA_ADMIN_LISTEN": "0.0.0.0:0"], "needs a token"),
                 (["GAIA_ADMIN_LISTEN": "everywhere"], "admin.listen (GAIA_ADMIN_LISTEN)"),
                 (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_TOKEN": "short"], "admin.token (GAIA_ADMIN_TOKEN)"),
-                (["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_PREVIOUS_TOKEN": "a token with some spaces"], "without spaces"),
+                (
+                    ["GAIA_ADMIN_LISTEN": "0", "GAIA_ADMIN_PREVIOUS_TOKEN": "a token with some spaces"],
+                    "without spaces"
+                ),
             ] {
                 let run = try await Program.run(
                     try Program.gaia, ["worker"], environment: place.environment.merging(settings) { $1 })

@@ -58,13 +58,16 @@ struct HTTPAPIStartTests {
         }
     }
 
-    @Test("gaia up prints an address, an admin token and a secret for JWTs. The token keeps its principal in the next run")
+    @Test(
+        "gaia up prints an address, an admin token and a secret for JWTs. The token keeps its principal in the next run"
+    )
     func up() async throws {
         try await Isolated.use { place in
             var principals: Set<String> = []
             for _ in 1...2 {
                 let child = try Program.start(try Program.gaia, ["up"], environment: place.environment)
-                #expect(try await child.awaitOutput(containing: "Try: ", within: testTimeout), "\(child.capturedOutput)")
+                #expect(
+                    try await child.awaitOutput(containing: "Try: ", within: testTimeout), "\(child.capturedOutput)")
                 let lines = child.capturedOutput.matches(of: /export (\w+)='(.*)'/)
                 let printed = Dictionary(lines.map { (String($0.1), String($0.2)) }) { $1 }
                 let jwt = JWT.signed(

@@ -59,7 +59,12 @@ struct SessionsBench: Benchmark {
 
     func measure(_ report: Report) async throws {
         let (secret, subsystem) = (AccessSecret.random(), SessionTask.type.subsystem)
-        try await Lab.run(report, settings: ["GAIA_PULL_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)"]) {
+        try await Lab.run(
+            report,
+            settings: [
+                "GAIA_PULL_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)",
+            ]
+        ) {
             lab in
             _ = try await lab.store.addToken("sessions", secret: secret, grants: [Grant("work", subsystem)])
             try await lab.start(workers: 0)

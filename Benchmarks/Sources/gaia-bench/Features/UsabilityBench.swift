@@ -55,7 +55,8 @@ struct UsabilityBench: Benchmark {
 
     func measure(_ report: Report) async throws {
         try await Lab.run(report) { lab in
-            try await lab.store.addToken(UsabilityRun.teacher, secret: UsabilityRun.teacherToken, grants: [Grant("class", "*")])
+            try await lab.store.addToken(
+                UsabilityRun.teacher, secret: UsabilityRun.teacherToken, grants: [Grant("class", "*")])
             for name in ["dispatcher", "worker"] { try lab.fleet.start(name, name: name) }
             try await lab.awaitReady(workers: 1)
             try await lab.fleet.awaitOutput(of: ["worker"], containing: "serves")

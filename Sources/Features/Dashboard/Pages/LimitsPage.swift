@@ -52,7 +52,9 @@ extension DashboardPages {
     }
 
     func openLimit() -> Action {
-        Action(OpenLimit(self["limit"]), in: operations, question: "Open this limit before its time? Jobs use it again at once.")
+        Action(
+            OpenLimit(self["limit"]), in: operations,
+            question: "Open this limit before its time? Jobs use it again at once.")
     }
 
     func removeLimit() -> Action {

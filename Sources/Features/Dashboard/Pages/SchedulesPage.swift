@@ -86,6 +86,8 @@ extension DashboardPages {
     }
 
     func removeSchedule() -> Action {
-        Action(RemoveSchedule(self["schedule"]), in: operations, question: "Remove this schedule? Jobs that it has created still run.")
+        Action(
+            RemoveSchedule(self["schedule"]), in: operations,
+            question: "Remove this schedule? Jobs that it has created still run.")
     }
 }

@@ -18,7 +18,8 @@ package struct ExplainJob: FleetOperation {
     package static let endpoint = Endpoint(
         .get, "/v1/job-explanations", needs: .grant(.view), members: ["key", "subsystem"])
     /// Each opens a connection to the broker.
-    private static let share = Share("requests for explanations", total: 6, perPrincipal: 2, setting: "docs/security.md")
+    private static let share = Share(
+        "requests for explanations", total: 6, perPrincipal: 2, setting: "docs/security.md")
     let key: String
     let subsystem: String?
 
