@@ -107,6 +107,13 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
         if let unsent, unsent > 0 { connection?.note(isBusy: false, unsent: unsent) }
     }
 
+    func close(context: ChannelHandlerContext, mode: CloseMode, promise: EventLoopPromise<Void>?) {
+        // If the client has closed its side, NIO would close the connection at once, and drop the rest of the response.
+        guard mode == .output, let unsent, unsent > 0 else { return context.close(mode: mode, promise: promise) }
+        isLast = true
+        promise?.succeed()
+    }
+
     private func endInput(_ context: ChannelHandlerContext) {
         guard !isDiscarding else { return }
         (isLast, isDiscarding) = (true, true)

@@ -13,9 +13,13 @@ struct FullDeadQueueTests {
     func validJobsGoOn() async throws {
         try await PullFleet.use { pull in
             let (fleet, place) = (pull.fleet, pull.fleet.place)
-            let policy = "/api/policies/\(place.name)/full"
-            let limits = #"{"max-length": 1, "overflow": "reject-publish"}"#
-            _ = try await place.stack.ask("PUT", policy, body: #"{"pattern": "gaia.dead", "definition": \#(limits)}"#)
+            func limit(to messages: Int) async throws {
+                let limits = #"{"max-length": \#(messages), "overflow": "reject-publish"}"#
+                _ = try await place.stack.ask(
+                    "PUT", "/api/policies/\(place.name)/full",
+                    body: #"{"pattern": "gaia.dead", "definition": \#(limits)}"#)
+            }
+            try await limit(to: 1)
             try await eventually("gaia.dead to be full") {
                 let filler = AMQPMessage(
                     exchange: FleetBroker.deadExchange, routingKey: "", properties: AMQPProperties(), body: [])
@@ -35,7 +39,8 @@ struct FullDeadQueueTests {
             #expect(try await fleet.mailbox.reply("valid").outcome == "succeeded")
             #expect(try await session.claim()["key"]?.string == "task")
 
-            _ = try await place.stack.ask("DELETE", policy)
+            // If the limit were removed, RabbitMQ 3.10 would go on refusing the messages that it has kept.
+            try await limit(to: 100_000)
             var missing = Set(invalid.map(\.key))
             while !missing.isEmpty {
                 // The broker can move a message twice.

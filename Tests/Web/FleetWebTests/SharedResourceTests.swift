@@ -1,5 +1,9 @@
+import AMQPClient
+import AllFeatures
+import FleetHost
 import FleetTestKit
 import FleetWeb
+import Foundation
 import HTTPTypes
 import Hummingbird
 import NIOCore
@@ -153,6 +157,39 @@ struct SharedResourceTests {
         }
     }
 
+    @Test("Strangers that pipeline requests and read nothing do not fill the memory of gaia web")
+    func memory() async throws {
+        try await Isolated.use { place in
+            try await ProgramGroup.use(environment: place.environment) { programs in
+                let (process, url) = try await HTTPFleet.serve(programs, "web")
+                let port = try #require(url.split(separator: ":").last.flatMap { UInt16($0) })
+                func residentBytesAfterRequest() async throws -> Int {
+                    let request = Server.request("GET /openapi.json", as: nil, "Connection: close\r\n")
+                    #expect(try await RawHTTP.exchange(request, port: port).status == 200)
+                    let status = try String(contentsOfFile: "/proc/\(process.processID)/status", encoding: .utf8)
+                    let line = try #require(status.split(separator: "\n").first { $0.hasPrefix("VmRSS:") })
+                    return try #require(Int(String(line.filter(\.isNumber)))) << 10
+                }
+                let before = try await residentBytesAfterRequest()
+                let flood = Array(
+                    String(repeating: "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n", count: 12_000).utf8)
+                let strangers = try await onThread {
+                    try (1...24).map { _ in
+                        let socket = try LoopbackSocket.connected(to: port)
+                        try socket.send(flood)
+                        // Now NIO reads all that the kernel has, whatever the back pressure.
+                        socket.endSending()
+                        return socket
+                    }
+                }
+                try await eventually("all to have a response") { strangers.answered.count == strangers.count }
+                let after = try await residentBytesAfterRequest()
+                #expect(after - before < 64 << 20)
+                for socket in strangers { socket.shutdown() }
+            }
+        }
+    }
+
     @Test("Unread responses cost their client its older connections, and nobody else")
     func unreadResponses() async throws {
         try await Server.use { _ in
@@ -165,6 +202,11 @@ struct SharedResourceTests {
                 mallory.closed.count == 3 && strangers.closed.count == 4
             }
             #expect(try await onThread { try ada[0].receiveToEnd().count } > Server.large.readableBytes)
+
+            // A client that has closed its side still gets all of it.
+            let whole = try await RawHTTP.exchange(
+                Server.request("GET /t/large", as: "ada"), port: server.port, keepsOpen: false)
+            #expect(whole.utf8.count > Server.large.readableBytes)
         }
     }
 
@@ -256,6 +298,39 @@ struct SharedResourceTests {
             #expect(try await server.ask("POST /t/quick", as: "ada", body: 600 << 10).status == 200)
             server.gate.open()
             for socket in first + second { #expect(try await socket.answer().status == 200) }
+        }
+    }
+
+    @Test("A token can have two requests for the status, and two for explanations, while others get theirs")
+    func reports() async throws {
+        try await Isolated.use { place in
+            try await place.withStore { store in
+                let settings = try Features.standard.load([:])
+                // A broker that never answers, so Mallory's requests stay in progress.
+                let silent = try LoopbackSocket.listening()
+                defer { silent.shutdown() }
+                var away = try AMQPConfiguration(url: "amqp://gaia:secret@127.0.0.1:\(silent.port)/")
+                away.connectTimeout = noTimeLimit
+                @Sendable func status(of request: some FleetOperation, as name: String, _ amqp: AMQPConfiguration)
+                    async throws -> Int
+                {
+                    let caller = Caller(principal: name, name: name, grants: [.all])
+                    let context = OperationContext(settings: settings, store: store, caller: caller, amqp: amqp)
+                    do { _ = try await request.perform(in: context) } catch let problem as Problem {
+                        return problem.status.code
+                    }
+                    return 200
+                }
+                for request in [ShowStatus(quick: true), ExplainJob("k", in: "test")] as [any FleetOperation] {
+                    let held = (1...2).map { [away] _ in Task { try await status(of: request, as: "mallory", away) } }
+                    let sockets = try await onThread { try [silent.accept(), silent.accept()] }
+                    #expect(try await status(of: request, as: "mallory", place.amqp) == 429)
+                    #expect([200, 404].contains(try await status(of: request, as: "ada", place.amqp)))
+                    for socket in sockets { socket?.shutdown() }
+                    for task in held { await #expect(throws: AMQPError.self) { try await task.value } }
+                    #expect([200, 404].contains(try await status(of: request, as: "mallory", place.amqp)))
+                }
+            }
         }
     }
 
