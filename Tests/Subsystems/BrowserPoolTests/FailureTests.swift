@@ -162,6 +162,9 @@ extension Browsers {
             $0.instanceMemoryBytesMax = measured * 9 / 10
         } _: { pool in
             try await pool.withTab { tab in
+                // Pages that it shares with other browsers count only in part, so it can be smaller than the first one.
+                let fill = "(globalThis.kept = new Uint8Array(\(measured / 3)).fill(1)).length"
+                #expect(try await tab.value(fill, as: Int.self) == measured / 3)
                 try await eventually("it is recycled") { pool.status.recycles > 0 }
                 #expect(try await tab.value("1 + 1", as: Int.self) == 2)
             }
