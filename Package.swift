@@ -151,7 +151,7 @@ let featureTargets: [Target] = [
     features.library(
         "GatewayFeature",
         feature + [
-            "JobsAPIFeature", "GAIAFleetSubsystems", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring",
+            "JobsAPIFeature", "AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring",
             "Spawning",
         ]
             + [.product(name: "NIOPosix", package: "swift-nio")],

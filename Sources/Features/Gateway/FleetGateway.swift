@@ -84,7 +84,7 @@ package final class Gateway: Service {
     private func control(_ controller: Controller) async throws {
         // Without the public keys, a running HAProxy would refuse its users for a moment.
         do { try await keys.refresh() } catch {
-            logger.warning("JWTs are refused until jwt.jwks_url answers: \(error)")
+            logger.warning("JWTs are refused until jwt.jwks_url answers")
         }
         // Old files can have tokens that were removed since, so the database gets a moment to answer.
         await roundDue.wait(atMost: Self.readInterval)

@@ -39,7 +39,6 @@ package struct MemoryFeature: Feature {
     package func admit(_ job: Job, from caller: Caller) throws {
         guard job.type.subsystem == name else { return }
         try caller.require(.memory)
-        guard caller.user == nil else { throw Problem(.forbidden, "a user cannot enqueue memory jobs; use /memories") }
         guard job.subject == caller.principal || caller.has(.all) else {
             throw Problem(
                 .forbidden,

@@ -23,6 +23,7 @@ package struct UsabilityFeature: Feature {
     /// The payloads of these jobs are data about learners.
     package let privateTypes = ["usability"]
     package let internalTypes = [ReviewParameters.type.name]
+    package let keepsUsersApart = true
     package let grants = [
         GrantKind(
             "class", scope: "CLASS", help: "See a class as its teacher, and answer its alerts.", roles: [.operator],

@@ -60,6 +60,8 @@ package protocol Feature: Sendable {
     /// Throws a ``Problem`` if this caller must not send this job, for example because the payload speaks for somebody else. It gets
     /// the jobs of all types.
     func admit(_ job: Job, from caller: Caller) throws
+    /// Whether ``admit(_:from:)`` confines a user to that user's own data. If not, users cannot enqueue the jobs of this feature.
+    var keepsUsersApart: Bool { get }
 
     /// Its alarms, and its part in `gaia status`, `gaia top` and `gaia job explain`.
     func status(_ settings: FleetConfiguration) throws -> (any StatusPart)?
@@ -101,6 +103,7 @@ extension Feature {
     package var privateTypes: [String] { [] }
     package var internalTypes: [String] { [] }
     package func admit(_: Job, from _: Caller) throws {}
+    package var keepsUsersApart: Bool { false }
     package func status(_: FleetConfiguration) throws -> (any StatusPart)? { nil }
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func topics(of _: Caller) -> [String] { [] }

@@ -14,7 +14,7 @@ import Foundation
 package struct Features: Sendable {
     package let all: [any Feature]
     package private(set) var on: [any Feature]
-    private let builtIn: [SubsystemFactory]
+    let builtIn: [SubsystemFactory]
     private let builtInSettings: [any SettingGroup.Type]
 
     /// - Parameter subsystems: those that the program has without any feature, with their `settings`.

@@ -40,7 +40,7 @@ package struct PageSettings: SettingGroup {
     /// Pages and events show the jobs of everybody, and a user who is no operator can read only her own.
     package func hiding(_ names: [String], from caller: Caller) -> PageSettings {
         var settings = self
-        let isConfined = caller.user != nil && !caller.has(.operate)
+        let isConfined = caller.confinedUser != nil
         settings.hiddenTypes += names.filter { isConfined || !caller.has(Grant("read", $0 == "all" ? "*" : $0)) }
         return settings
     }

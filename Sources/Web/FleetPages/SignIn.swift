@@ -1,7 +1,7 @@
 import FleetWeb
 import Synchronization
 
-/// The cookie of a browser that has signed in. It has the secret of a session, or a JWT, which the ledger must not store.
+/// The cookie of a browser that has signed in. It has the secret of a session, never a token.
 package struct SessionCookie {
     private let name: String
     let secret: String?
@@ -25,9 +25,7 @@ package struct SessionCookie {
     /// - Throws: 401 if there is no valid cookie, and 429 beyond the token's rate.
     package func caller(_ authenticator: Authenticator) async throws(Problem) -> Caller {
         guard let secret else { throw .unauthorized("the token is missing; sign in, or add ?access_token=JWT") }
-        let caller =
-            JWT.isOne(secret)
-            ? try await authenticator.caller(of: secret) : try await authenticator.caller(session: secret)
+        let caller = try await authenticator.caller(session: secret)
         try authenticator.charge(caller)
         return caller
     }
@@ -44,14 +42,15 @@ package struct SessionCookie {
 /// A wrong token gets its answer late, and the ``Authenticator`` logs it. Nobody is locked out: many people share one address, and
 /// a stranger could do that to all of them.
 final class SignIn: Sendable {
-    private static let delay: Duration = .seconds(1)
-    /// Further failures get 429 at once, so that they do not hold connections.
-    private static let delayedMax = 4
+    /// Failures queue for their answers, so guessing in parallel is no faster.
+    private static let spacing: Duration = .milliseconds(250)
+    private static let delayMax: Duration = .seconds(10)
     /// Browsers drop larger cookies.
     private static let cookieBytesMax = 4_000
 
     private let lifetime: Duration
-    private let delayed = Atomic(0)
+    /// When the last failure in the queue has its turn.
+    private let lastTurn = Mutex(ContinuousClock.now)
 
     init(lifetime: Duration) { self.lifetime = lifetime }
 
@@ -61,11 +60,12 @@ final class SignIn: Sendable {
             return try await request.authenticator.caller(of: token, from: "\(request.address), at /sign-in")
         } catch { refusal = error }
         guard refusal.status == .unauthorized else { throw refusal }
-        defer { delayed.subtract(1, ordering: .relaxed) }
-        guard delayed.add(1, ordering: .relaxed).newValue <= Self.delayedMax else {
-            throw PageError("This token is not valid, and too many sign-ins fail. Check the token.", status: 429)
+        let now = ContinuousClock.now
+        let turn = lastTurn.withLock { last in
+            last = min(max(last, now) + Self.spacing, now + Self.delayMax)
+            return last
         }
-        try await Task.sleep(for: Self.delay)
+        try await request.delay(seconds: 1 + Int((turn - now).components.seconds))
         throw PageError("You are not signed in: \(refusal.detail).", status: 403)
     }
 
@@ -75,13 +75,12 @@ final class SignIn: Sendable {
         guard token.utf8.count <= Self.cookieBytesMax else {
             throw PageError("A JWT for these pages can have \(Self.cookieBytesMax) bytes. Remove some of its claims.")
         }
-        let value =
-            caller.user != nil ? token : try await request.authenticator.beginSession(of: caller, lifetime: lifetime)
+        let value = try await request.authenticator.beginSession(of: caller, token: token, lifetime: lifetime)
         return request.cookie.header(value, for: lifetime, isSecure: request.isSecure)
     }
 
     func end(_ request: PageRequest) async throws -> String {
-        if let secret = request.cookie.secret, !JWT.isOne(secret) { try await request.authenticator.endSession(secret) }
+        if let secret = request.cookie.secret { try await request.authenticator.endSession(secret) }
         return request.cookie.header("", for: .zero, isSecure: request.isSecure)
     }
 

@@ -31,6 +31,12 @@ package struct PageRequest: Sendable {
     package let isSecure: Bool
     /// What ``Pages/caller(of:)`` has returned or thrown.
     package fileprivate(set) var caller: Result<Caller?, Problem> = .success(nil)
+    fileprivate let channel: any Channel
+
+    /// Holds the answer back. It ends early if the connection is closed, so the connections bound how many wait.
+    package func delay(seconds: Int) async throws {
+        for _ in 0..<seconds where channel.isActive { try await channel.sleep(for: .seconds(1)) }
+    }
 }
 
 package struct PageResponse: Sendable {
@@ -78,7 +84,8 @@ extension Pages {
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
             cookies: request.headers[values: .cookie], host: request.head.authority,
             address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
-            authenticator: authenticator, isSecure: request.headers[.origin]?.hasPrefix("https://") == true)
+            authenticator: authenticator, isSecure: request.headers[.origin]?.hasPrefix("https://") == true,
+            channel: channel)
         do throws(Problem) { head.caller = .success(try await caller(of: head)) } catch {
             head.caller = .failure(error)
         }

@@ -337,15 +337,15 @@ struct DashboardTests {
     private func failedSignIns(_ web: HTTPFleet, _ secret: String) async throws {
         let (anybody, start) = (FormClient(http: web.http, site: web.url), ContinuousClock.now)
         try await withThrowingDiscardingTaskGroup { group in
-            for _ in 1...6 {
+            for _ in 1...8 {
                 group.addTask {
                     let status = try await anybody.post("/sign-in", "token=guess").status
-                    #expect([403, 429].contains(status))
+                    #expect(status == 403)
                 }
             }
             _ = try await anybody.signedIn(secret)
         }
-        #expect(.now - start >= .seconds(1))
+        #expect(.now - start >= .seconds(2))
         let server = web.servers[0].process
         #expect(try await server.awaitOutput(containing: "127.0.0.1, at /sign-in", within: testTimeout))
         #expect(try await web.http.send("GET", web.url + "/v1/status", authorization: "Bearer guess").status == 401)
@@ -378,7 +378,16 @@ struct DashboardTests {
         #expect(try await first.post("/sign-out", "a=b").status == 303)
         #expect(try await [first.get("/jobs").status, second.get("/jobs").status] == [303, 200])
 
-        let user = try await anybody.signedIn(HTTPFleet.jwt("cy", "view"))
+        let jwt = HTTPFleet.jwt("cy", "view")
+        let (user, left) = try await (anybody.signedIn(jwt), anybody.signedIn(jwt))
+        let bearer = "Bearer \(user.cookie.split(separator: "=")[1])"
+        #expect(try await web.http.send("GET", web.url + "/v1/nothing", authorization: bearer).status == 401)
+        #expect(try await left.post("/sign-out", "a=b").status == 303)
+        let claims = Base64URL.encoded(#"{"sub":"cy","aud":"gaia","exp":4102444800,"scope":"*"}"#.utf8)
+        let forged = user.cookie.split(separator: ".").dropLast().joined(separator: ".") + ".\(claims)"
+        for cookie in [left.cookie, forged, "\(parts[0])=\(jwt)"] {
+            #expect(try await FormClient(http: web.http, site: web.url, cookie: cookie).get("/jobs").status == 303)
+        }
         #expect(try await user.get("/jobs").status == 200)
         try await web.fleet.store.revokeUser("cy")
         try await eventually("the user to be signed out") { try await user.get("/jobs").status == 303 }

@@ -235,7 +235,8 @@ struct RegistryTests {
             for type in Self.internalTypes {
                 #expect(try await send("/gateway/run/\(type)", "{}").isProblem(403, "only the fleet"))
             }
-            #expect(try await send("/gateway/run/file.read.v1", "{}", as: user).isProblem(403, "enqueue:file"))
+            #expect(try await send("/gateway/run/file.read.v1", "{}", as: user).isProblem(403, "users apart"))
+            #expect(try await send("/gateway/run/file.read.v1", "{}").isProblem(403, "enqueue:file"))
             #expect(try await send("/gateway/status", as: user).isProblem(403, "route:/api/status"))
 
             let (run, a, b) = ("/gateway/run/test.work.v1?wait=60", #"{"text":"a"}"#, #"{"text":"b"}"#)

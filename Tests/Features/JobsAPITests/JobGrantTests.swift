@@ -72,7 +72,7 @@ struct JobGrantTests {
     @Test("A user reaches only jobs with that subject, and cannot take or probe the keys of others")
     func users() async throws {
         try await HTTPFleet.use(workers: 0) { web in
-            let grants = ["enqueue:test", "read:test", "cancel:test", "view"]
+            let grants = ["enqueue:test", "read:test", "cancel:test"]
             let ada = Client(web: web, token: HTTPFleet.jwt("ada", grants))
             let eve = Client(web: web, token: HTTPFleet.jwt("eve", grants))
             let key = try #require(try await ada.post(workJSON("k", "hers", Self.later)).json["key"]?.string)
@@ -83,6 +83,15 @@ struct JobGrantTests {
                 #expect(try await eve("GET", "/v1/jobs/test/\(name)").isProblem(404))
                 #expect(try await eve("DELETE", "/v1/jobs/test/\(name)").isProblem(404))
                 #expect(try await eve("GET", "/v1/job-records?key=\(name)").json["jobs"] == .array([]))
+            }
+            let taken = try await web.post(workJSON(key + "2", "the app's", Self.later))
+            #expect(taken.json["code"] == .string("reserved_key"), "\(taken)")
+            let viewer = Client(web: web, token: HTTPFleet.jwt("eve", grants + ["view", "enqueue:*"]))
+            #expect(try await viewer("GET", "/v1/jobs/test/for-ada").status == 200)
+            #expect(try await viewer("DELETE", "/v1/jobs/test/for-ada").isProblem(404))
+            for subsystem in Features.standard.factories.map(\.name) where subsystem != "usability" {
+                let answer = try await viewer.post(#"{"type": "\#(subsystem).read.v1", "key": "f", "payload": {}}"#)
+                #expect(answer.json["code"] == .string("not_for_users"), "\(answer)")
             }
             #expect(try await eve.post(workJSON(key, "other", Self.later)).status == 202)
             for path in ["/v1/jobs", "/v1/job-explanations?key=k"] {
@@ -109,11 +118,16 @@ struct JobGrantTests {
             let ended = try await web.post(workJSON("k", "secret", #", "subject": "secret""#), "?wait=60")
             #expect(ended.json["state"] == .string("discarded"), "\(ended)")
             let viewer = Client(web: web, token: try await web.addToken("viewer", "view", "operate"))
+            let user = Client(web: web, token: HTTPFleet.jwt("eve", "view", "read:test"))
+            let owner = Client(web: web, token: HTTPFleet.jwt("secret", "read:test"))
+            #expect(try await owner("GET", "/v1/jobs/test/k").json["subject"] == .string("secret"))
             for path in [
                 "/v1/jobs/test/k", "/v1/jobs?type=test", "/v1/job-records?key=k", "/v1/job-explanations?key=k",
             ] {
-                let answer = try await viewer("GET", path)
-                #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
+                for client in [viewer, user] {
+                    let answer = try await client("GET", path)
+                    #expect(answer.text.contains("discarded") && !answer.text.contains("secret"), "\(path): \(answer)")
+                }
                 #expect(try await web.get(path).text.contains("secret"), "\(path)")
             }
             #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))

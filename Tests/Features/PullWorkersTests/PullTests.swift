@@ -266,6 +266,7 @@ struct PullTests {
             func status(_ path: String, _ secret: String) async throws -> Int {
                 try await web.http.send("GET", web.url + path, authorization: "Bearer \(secret)").status
             }
+            let earlier = try await all.register("w", #", "subsystems": ["demo"]"#)
             let pull = PullFleet(web: web, secret: try await web.addToken("one", "work:demo@w"))
             #expect(try await pull.post("", #"{"name": "x", "host": "h"}"#).json["grant"]?.string == "work:demo@x")
             #expect(try await [status("/v1/sessions", all.secret), status("/v1/sessions", pull.secret)] == [200, 403])
@@ -278,6 +279,7 @@ struct PullTests {
             let worker = try await pull.register("w")
             let (renew, body) = ("/\(worker.id)/renew", #"{"epoch": 1}"#)
             #expect(try await all.post(renew, body).isProblem(404))
+            #expect(try await earlier.send("renew").status == 200)
 
             let printed = try await all.gaia("token", "rotate", "one", "--keep", "1h")
             let secret = try #require(printed.split(separator: "\n").first { $0.hasPrefix("gaia_") })

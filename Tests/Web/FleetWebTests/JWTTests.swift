@@ -1,5 +1,6 @@
 import Digests
 import FleetModel
+import FleetStore
 import FleetTestKit
 import FleetWeb
 import Foundation
@@ -37,7 +38,8 @@ struct JWTTests {
             #expect(await refusal(token, keys) == nil)
         }
         let wrong: [[String: String?]] = [
-            ["sub": nil], ["sub": #""a b""#], ["sub": #""token:a:0""#], ["sub": "7"], ["exp": nil],
+            ["sub": nil], ["sub": #""a b""#], ["sub": #""token:a:0""#], ["sub": #""user:ada""#], ["sub": "7"],
+            ["exp": nil],
             ["exp": #""4102444800""#], ["aud": nil],
             ["aud": #""shop""#], ["iss": nil], ["iss": #""other""#], ["nbf": "4102444000"], ["iat": "4102444000"],
         ]
@@ -70,7 +72,7 @@ struct JWTTests {
     }
 
     /// Runs `body` with keys that come from a server on this machine.
-    private func use(pause: Duration, _ body: (Provider, JWTKeys) async throws -> Void) async throws {
+    private func use(pause: Duration, _ body: (Provider, JWTKeys, Authenticator) async throws -> Void) async throws {
         let file = URL(fileURLWithPath: "\(Program.root)/Tests/Web/FleetWebTests/Resources/jwks.json")
         let samples = try JSONValue(Array(Data(contentsOf: file)))
         let provider = Provider(samples: samples, published: ObservedValue(samples["keys"]?.array))
@@ -87,16 +89,20 @@ struct JWTTests {
                     "http://\(address)/keys", noTimeLimit, pause
                 )
                 let keys = JWTKeys(settings, logger: testLogger)
-                async let _: Void = keys.run()
-                try await eventually("the keys to be read") { !keys.publicKeys.isEmpty }
-                try await body(provider, keys)
+                try await withPool(place.database) { pool in
+                    let authenticator = Authenticator(
+                        store: FleetStore(pool: pool), keys: keys, kinds: GrantKinds(), logger: testLogger)
+                    async let _: Void = authenticator.run()
+                    try await eventually("the keys to be read") { !keys.publicKeys.isEmpty }
+                    try await body(provider, keys, authenticator)
+                }
             }
         }
     }
 
     @Test("Public keys verify RS256 and ES256, and nothing else. Unknown keys cause one read, however many they are")
     func publicKeys() async throws {
-        try await use(pause: noTimeLimit) { provider, keys in
+        try await use(pause: noTimeLimit) { provider, keys, _ in
             #expect(keys.publicKeys.map(\.pem) == provider.samples["pem"]?.array?.compactMap(\.string))
             let reads = provider.reads.value
             for (name, token) in try #require(provider.samples["valid"]?.members) {
@@ -111,13 +117,20 @@ struct JWTTests {
         }
     }
 
-    @Test("Keys stay while their server is away. A new key works when it is published, and a withdrawn one ends")
+    @Test(
+        "Keys stay while their server is away. A new key works when it is published, and a withdrawn one ends with its sockets"
+    )
     func rotation() async throws {
-        try await use(pause: .zero) { provider, keys in
+        try await use(pause: .zero) { provider, keys, authenticator in
             let (old, new) = (provider.samples["valid"]?["RS256"]?.string, provider.samples["next_token"]?.string)
             let next = try #require(provider.samples["next_key"])
             provider.published.update { $0?.append(next) }
             try await eventually("the new key to work") { await refusal(new, keys) == nil }
+
+            let caller = try await authenticator.caller(of: old ?? "")
+            let session = try await authenticator.beginSession(of: caller, token: old ?? "", lifetime: noTimeLimit)
+            #expect(try await authenticator.caller(session: session).principal == caller.principal)
+            async let end = authenticator.awaitEnd(of: caller)
 
             provider.published.update { $0 = nil }
             let unknown = provider.samples["invalid"]?["a short key"]?.string
@@ -127,6 +140,9 @@ struct JWTTests {
             provider.published.update { $0 = [next] }
             try await eventually("the old key to end") { await refusal(old, keys) == "invalid_token" }
             #expect(await refusal(new, keys) == nil)
+            let reason = await end
+            #expect(reason?.detail.contains("withdrawn") == true)
+            await #expect(throws: Problem.self) { try await authenticator.caller(session: session) }
         }
     }
 }

@@ -226,7 +226,7 @@ struct TokenTests {
             let ada = try await authenticator.caller(of: secret)
             var sessions: [String] = []
             for _ in 0...Authenticator.sessionsMax {
-                sessions.append(try await authenticator.beginSession(of: ada, lifetime: noTimeLimit))
+                sessions.append(try await authenticator.beginSession(of: ada, token: secret, lifetime: noTimeLimit))
             }
             #expect(try await authenticator.caller(session: sessions[1]).principal == ada.principal)
             await #expect(throws: Problem.self) { try await authenticator.caller(of: sessions[1]) }

@@ -94,8 +94,9 @@ struct RouteCommand: AsyncParsableCommand {
                 }
                 Terminal.print("\(route.name) goes to \(route.targetText)")
                 if !isPublic { Terminal.print("clients need the grant \(route.grant.description)") }
-                for name in route.jobs where GatewayRoute.sharedSubsystems.contains(String(name.prefix { $0 != "." })) {
-                    Terminal.print("they also need enqueue:\(name), because these jobs do not keep users apart")
+                for name in route.jobs where loaded.features.isShared(String(name.prefix { $0 != "." })) {
+                    Terminal.print(
+                        "\(name) does not keep users apart: tokens also need enqueue:\(name), and users get 403")
                 }
             }
         }

@@ -45,6 +45,10 @@ declare
     lease constant interval := lease_ms * interval '1 millisecond';
     me gaia.worker;
     pushed text;
+    -- The principals whose grants reserve the name, hashed like `the_principal`.
+    owners constant text[] := array(
+        select encode(sha256(convert_to(t.principal, 'utf8')), 'hex') from gaia.token t, unnest(t.grants) g
+        where substring(g from '^work:[^@]*@(.*)') = wanted.name and (t.expires_at is null or t.expires_at > now()));
 begin
     perform gaia.check_work_grants(scopes, wanted);
     select s into pushed from unnest(wanted.subsystems) s
@@ -57,16 +61,19 @@ begin
         raise exception 'there is no time zone ''%''; use a name such as Europe/Berlin', profile ->> 'zone'
             using errcode = 'GA006';
     end if;
-    if not exists (select from unnest(scopes) s where substring(s from '@(.*)') = wanted.name) and exists (
-        select from gaia.token t, unnest(t.grants) g
-        where substring(g from '^work:[^@]*@(.*)') = wanted.name and (t.expires_at is null or t.expires_at > now())
-    ) then
+    if owners <> '{}' and not exists (select from unnest(scopes) s where substring(s from '@(.*)') = wanted.name) then
         raise exception 'the name ''%'' is reserved by the grant of another token; choose another name', wanted.name
             using errcode = 'GA003';
     end if;
     -- One registration of a principal, and of a name, at a time.
     perform pg_advisory_xact_lock(x'47414952'::integer, hashtext(the_principal));
     perform pg_advisory_xact_lock(x'47414950'::integer, hashtext(wanted.name));
+    if the_principal = any (owners) then
+        -- A worker that took the name before it was reserved goes on under another one.
+        update gaia.worker w set name = left(w.name, 40) || '-' || left(gen_random_uuid()::text, 8)
+        from gaia.pull_worker p
+        where w.name = wanted.name and w.mode = 'remote' and w.state <> 'gone' and p.worker = w.id and p.principal <> all (owners);
+    end if;
     select * into me from gaia.worker where name = wanted.name and mode = 'remote' and state <> 'gone' for no key update;
     if found and (me.host <> wanted.host
         or not exists (select from gaia.pull_worker where worker = me.id and principal = the_principal)) then

@@ -12,12 +12,17 @@ extension Features {
 
     /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
     ///
-    /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`.
+    /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
     /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys of the user's own.
     package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) throws -> JobDocument {
         let type = document.job.type
-        if !isGranted { try caller.require(Grant("enqueue", type.name)) }
         try refuseInternal(type)
+        if caller.confinedUser != nil, isShared(type.subsystem) {
+            throw Problem(
+                .forbidden, code: "not_for_users",
+                "\(type.subsystem) does not keep users apart; let your application send \(type) with its own token")
+        }
+        if !isGranted || isShared(type.subsystem) { try caller.require(Grant("enqueue", type.name)) }
         // A schedule replaces any other with its name, and outlives the token.
         if document.cron != nil { try caller.require(.operate) }
         if let queue = document.job.replyTo {
@@ -38,8 +43,25 @@ extension Features {
                 try caller.require(Grant("read", subsystem))
             }
         }
+        guard !Caller.isOwnKey(document.job.key) || caller.ownKey(document.job.key) == document.job.key else {
+            throw Problem(
+                .forbidden, code: "reserved_key",
+                "a key that begins with u-HASH- belongs to one principal; choose another")
+        }
         for feature in on { try feature.admit(document.job, from: caller) }
         return document
+    }
+
+    /// Whether the jobs of a subsystem can reach what belongs to others, such as their files. That holds for all subsystems of this
+    /// program, unless a feature says otherwise. The handlers of an application must check the subject themselves.
+    package func isShared(_ subsystem: String) -> Bool {
+        guard subsystem != NoopParameters.type.subsystem else { return false }
+        return builtIn.contains { $0.name == subsystem }
+            || on.contains { feature in
+                !feature.keepsUsersApart
+                    && (feature.subsystems.contains { $0.name == subsystem }
+                        || feature.jobTypes.contains { $0.type.subsystem == subsystem })
+            }
     }
 
     func isInternal(_ type: String) -> Bool { all.contains { $0.internalTypes.contains(type) } }
@@ -82,6 +104,13 @@ extension Caller {
     package func ownKey(_ key: String) -> String {
         let prefix = "u-\(Digest.sha256(principal).prefix(32))-"
         return key.utf8.starts(with: prefix.utf8) ? key : prefix + key
+    }
+
+    /// Whether a key has the prefix of some principal.
+    fileprivate static func isOwnKey(_ key: String) -> Bool {
+        let bytes = key.utf8
+        return bytes.starts(with: "u-".utf8) && bytes.dropFirst(34).first == UInt8(ascii: "-")
+            && bytes.dropFirst(2).prefix(32).allSatisfy { "0123456789abcdef".utf8.contains($0) }
     }
 }
 

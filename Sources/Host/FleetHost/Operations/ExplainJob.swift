@@ -26,8 +26,6 @@ package struct ExplainJob: FleetOperation {
     package init(_ key: String, in subsystem: String?) { (self.key, self.subsystem) = (key, subsystem) }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        // An explanation names other jobs.
-        if context.confinedUser != nil { try context.require(.operate) }
         let portion = try context.caller.map { try Self.share.take(for: $0) }
         defer { portion?.giveBack() }
         let records = try await context.jobs(named: key, in: subsystem)
@@ -100,7 +98,9 @@ private struct JobFinder {
         let explanations = messages.map { message in
             let name = message.identity.map { "\($0)" } ?? message.key ?? key
             // A message without a valid type, such as an enqueue request, can contain jobs of any type.
-            let isHidden = message.identity == nil ? !context.has(Grant("read", "*")) : context.hides(message.type)
+            let isHidden =
+                message.identity == nil
+                ? context.confinedUser != nil || !context.has(Grant("read", "*")) : context.hides(message.type)
             return JobExplanation(
                 job: name, cause: message.reason,
                 sentence: "A message with this key was dead-lettered (\(message.reason))"

@@ -98,17 +98,16 @@ package struct OperationContext: Sendable {
         try await store.record(change, by: actorAndEntrance, outcome: { _ in outcome }) {}
     }
 
-    /// The user of a token that reaches only that user's jobs. Operators reach all.
-    package var confinedUser: String? { caller.flatMap { $0.has(.operate) ? nil : $0.user } }
+    package var confinedUser: String? { caller?.confinedUser }
 
     package func amqp() throws -> AMQPConfiguration { try broker ?? settings.amqp("gaia") }
 
     package func has(_ grant: Grant) -> Bool { caller?.has(grant) ?? true }
     package func require(_ grant: Grant) throws { try caller?.require(grant) }
 
-    /// Whether the caller must not see the payloads, outputs and error messages of a type or a subsystem.
+    /// Whether the caller must not see the payloads, outputs and error messages of others' jobs of a type or a subsystem.
     package func hides(_ type: String) -> Bool {
-        guard let caller, !caller.has(Grant("read", type)) else { return false }
+        guard let caller, confinedUser != nil || !caller.has(Grant("read", type)) else { return false }
         // The process has checked these settings when it started.
         guard let pages = try? settings.settings(PageSettings.self) else { return true }
         return pages.hiding(settings.features.all.flatMap(\.privateTypes), from: caller).hides(type)

@@ -9,14 +9,17 @@ import PostgresClient
 extension OperationContext {
     /// Finds the job that the caller means. A user's key names that user's own job first, and else a job with the user as its subject.
     ///
-    /// - Returns: no record if there is none, or if it belongs to somebody else. The caller cannot tell which.
-    package func job(_ subsystem: String, _ key: String) async throws -> (identity: JobIdentity, record: JobRecord?) {
+    /// - Parameter toChange: the grant `view` shows a user the jobs of others, as the pages do, but not for a change.
+    /// - Returns: no record if there is none, or if the caller cannot reach it. The caller cannot tell which.
+    package func job(_ subsystem: String, _ key: String, toChange: Bool = false) async throws -> (
+        identity: JobIdentity, record: JobRecord?
+    ) {
         guard JobType.isSubsystem(subsystem) else {
             throw Problem.badRequest(
                 "'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
         }
         if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
-        let record = try await jobs(key, in: subsystem).first
+        let record = try await jobs(key, in: subsystem).first { !toChange || owns($0) }
         let absent = JobIdentity(subsystem: subsystem, key: confinedUser == nil ? key : ownKey(key) ?? key)
         return (record?.identity ?? absent, record)
     }
@@ -25,15 +28,16 @@ extension OperationContext {
 
     private func jobs(_ key: String, in subsystem: String?) async throws -> [JobRecord] {
         for key in [ownKey(key), key].compactMap(\.self) where !key.utf8.contains(0) {
-            let found = try await store.job(key, subsystem: subsystem).filter { reaches($0.type, $0.subject) }
+            let found = try await store.job(key, subsystem: subsystem).filter { has(.view) || owns($0) }
             if !found.isEmpty { return found }
         }
         return []
     }
 
-    fileprivate func reaches(_ type: String, _ subject: String?) -> Bool {
+    /// Whether the caller's grants `read:` and `cancel:` hold for this job.
+    private func owns(_ job: JobRecord) -> Bool {
         guard let user = confinedUser else { return true }
-        return subject.map { ExactText($0) } == ExactText(user) && !settings.features.isInternal(type)
+        return job.subject.map { ExactText($0) } == ExactText(user) && !settings.features.isInternal(job.type)
     }
 
     /// The jobs with a key that the caller can see. `SUBSYSTEM/KEY` works too, as status and logs print it.
@@ -59,7 +63,7 @@ extension OperationContext {
     /// ``JobRecord/document``, without what the caller must not see.
     fileprivate func document(of record: JobRecord) -> RawJSON {
         let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
-        guard hides(record.type) else { return whole }
+        if owns(record) && has(Grant("read", record.type)) || !hides(record.type) { return whole }
         let hidden = ["payload", "output", "errors", "progress", "subject", "producer", "reply_to", "correlation_id"]
         var json = JSONWriter()
         json.beginObject()
@@ -148,8 +152,6 @@ package struct ListJobs: FleetOperation {
         guard ![key, type, subject, after].contains(where: { $0?.utf8.contains(0) == true }) else {
             throw Problem.badRequest("a filter cannot contain a NUL character")
         }
-        // Even its cursor would tell a user the keys of others.
-        if context.confinedUser != nil { try context.require(.operate) }
         let search = JobSearch(
             key: key ?? "", type: type ?? "", subject: subject ?? "", state: state.flatMap { JobState(rawValue: $0) },
             isBlocked: state == "blocked")
@@ -197,7 +199,7 @@ package struct CancelJob: FleetOperation {
         if let reason, reason.unicodeScalars.count > Self.reasonMax || reason.utf8.contains(0) {
             throw Problem.badRequest("a reason can have at most \(Self.reasonMax) characters, and no NUL")
         }
-        let record = try await context.job(subsystem, key).record
+        let record = try await context.job(subsystem, key, toChange: true).record
         if let record { return try context.require(Grant("cancel", record.type)) }
         // The ledger keeps the request for a week, and applies it to a job of any type. Users are too many for that.
         guard context.confinedUser == nil else {
@@ -212,7 +214,7 @@ package struct CancelJob: FleetOperation {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let job = try await context.job(subsystem, key).identity
+        let job = try await context.job(subsystem, key, toChange: true).identity
         let answer = try await context.store.cancel(job, reason: reason ?? "cancelled over HTTP")
         guard answer != .finished else {
             throw Problem.wrongState("\(job) has already finished; to see its result: gaia job show \(job)")

@@ -10,7 +10,7 @@ import Synchronization
 /// It has all tokens in memory, and asks the ledger each second whether they have changed. So a request needs no statement, and
 /// tokens work while the database is away. An unknown secret can be new, so it waits for the next such question.
 package final class Authenticator: Sendable {
-    /// The most browsers that are signed in with one token.
+    /// The most browsers that are signed in with one token, or as one user.
     package static let sessionsMax = 20
     /// How long a change of the ledger can go unnoticed.
     private static let period: Duration = .seconds(1)
@@ -88,13 +88,27 @@ package final class Authenticator: Sendable {
         }
     }
 
-    /// - Parameter session: from ``beginSession(of:lifetime:)``.
+    /// - Parameter session: from ``beginSession(of:token:lifetime:)``.
     package func caller(session: String) async throws(Problem) -> Caller {
-        try await caller(secret: session, isSession: true)
+        let parts = session.split(separator: ".")
+        guard parts.count == 3 else { return try await caller(secret: session, isSession: true) }
+        let (hash, key) = (AccessSecret.hash(session), String(parts[1]))
+        if endOfUserSession(hash) == nil { try await refresh() }
+        guard let end = endOfUserSession(hash), let claims = Base64URL.decoded(parts[2].utf8) else {
+            throw .unknownToken
+        }
+        var caller = try JWT.caller(claims: claims, key: key, session: hash, keys.settings, kinds)
+        caller.expiresAt = min(caller.expiresAt, end)
+        // Another process can have read the public keys later than this one.
+        if !keys.fingerprints.contains(key) { try await keys.refresh() }
+        if let refusal = refusal(of: caller) { throw refusal }
+        return caller
     }
 
     /// Why a caller is not valid any more; nil if it still is.
-    package func refusal(of caller: Caller) -> Problem? { state.withLock { $0.list?.refusal(of: caller) } }
+    package func refusal(of caller: Caller) -> Problem? {
+        state.withLock { $0.list?.refusal(of: caller, keys: keys.fingerprints) }
+    }
 
     /// Counts one request.
     ///
@@ -112,6 +126,8 @@ package final class Authenticator: Sendable {
     }
 
     private func secret(_ hash: String) -> AccessList.Secret? { state.withLock { $0.list?.secrets[hash] } }
+
+    private func endOfUserSession(_ hash: String) -> Double? { state.withLock { $0.list?.userSessions[hash] } }
 
     private func caller(secret text: String, isSession: Bool) async throws(Problem) -> Caller {
         let hash = AccessSecret.hash(text)
@@ -135,17 +151,23 @@ package final class Authenticator: Sendable {
 
     // MARK: Sessions of browsers
 
-    /// Creates a secret for a cookie. It ends with the secret that the caller has sent, and works only for ``caller(session:)``.
-    package func beginSession(of caller: Caller, lifetime: Duration) async throws -> String {
-        guard case .secret(let hash) = caller.proof else {
-            throw Problem.invalidToken("a JWT cannot begin a session; use a secret from 'gaia token add'")
+    /// Creates a secret for a cookie. It ends with the token that the caller has sent, and works only for ``caller(session:)``.
+    ///
+    /// The ledger must not name users. So the session of a JWT is `SECRET.KEY.CLAIMS`, and the stored hash vouches for the claims.
+    package func beginSession(of caller: Caller, token: String, lifetime: Duration) async throws -> String {
+        var session = AccessSecret.random()
+        var (statement, owner) = (SQL.sessionAdd, AccessSecret.hash(token))
+        var milliseconds = Double(lifetime.milliseconds)
+        if case .jwt(let user, _, let key, _) = caller.proof {
+            session += ".\(key).\(Base64URL.encoded(try JWT.Parts(token).claims))"
+            (statement, owner) = (SQL.userSessionAdd, user)
+            milliseconds = min(milliseconds, (caller.expiresAt - WallClock.seconds) * 1_000)
         }
-        let session = AccessSecret.random()
         let values: [PostgresValue] = [
-            .text(AccessSecret.hash(session)), .text(hash), .int64(Int64(lifetime.milliseconds)),
+            .text(AccessSecret.hash(session)), .text(owner), .int64(Int64(milliseconds)),
             .int64(Int64(Self.sessionsMax)),
         ]
-        guard try await store.changeSecrets(SQL.sessionAdd, values) > 0 else { throw Problem.unknownToken }
+        guard try await store.changeSecrets(statement, values) > 0 else { throw Problem.unknownToken }
         // Also slows down a client that signs in again and again.
         try await refresh()
         return session
@@ -154,21 +176,22 @@ package final class Authenticator: Sendable {
     /// When it returns, this process refuses the session. Others follow within a second.
     package func endSession(_ session: String) async throws {
         let hash = AccessSecret.hash(session)
-        if secret(hash) == nil { try await refresh() }
-        guard secret(hash)?.isSession == true else { return }
+        func exists() -> Bool { secret(hash)?.isSession == true || endOfUserSession(hash) != nil }
+        if !exists() { try await refresh() }
+        guard exists() else { return }
         try await retryingOnce { _ = try await store.pool.execute(SQL.sessionRemove, [.text(hash)]) }
         try await refresh()
     }
 
     // MARK: The end of a caller
 
-    /// Calls `end` once, when the caller is removed, revoked, has expired or has lost a grant.
+    /// Calls `end` once, when the caller is removed, revoked, has expired, or has lost a grant or its key.
     ///
     /// - Returns: stops watching. You must call it.
     package func watch(_ caller: Caller, end: @escaping @Sendable (Problem) -> Void) -> @Sendable () -> Void {
         let (id, refusal) = state.withLock { state in
             state.lastWatcher += 1
-            let refusal = state.list?.refusal(of: caller)
+            let refusal = state.list?.refusal(of: caller, keys: keys.fingerprints)
             // 0: the next sweep looks up when it ends, because that can have changed since the caller was found.
             if refusal == nil { state.watchers[state.lastWatcher] = Watcher(caller: caller, expiresAt: 0, end: end) }
             return (state.lastWatcher, refusal)
@@ -187,14 +210,15 @@ package final class Authenticator: Sendable {
         return nil
     }
 
-    /// - Parameter all: whether the list has changed. If not, only time can have ended a caller.
+    /// - Parameter all: whether the list or the keys have changed. If not, only time can have ended a caller.
     private func sweep(all: Bool) {
         let now = WallClock.seconds
         let ended: [(Watcher, Problem)] = state.withLock { state in
             guard let list = state.list else { return [] }
+            let fingerprints = keys.fingerprints
             var ended: [(Watcher, Problem)] = []
             for (id, watcher) in state.watchers.filter({ all || $0.value.expiresAt <= now }) {
-                if let refusal = list.refusal(of: watcher.caller) {
+                if let refusal = list.refusal(of: watcher.caller, keys: fingerprints) {
                     state.watchers[id] = nil
                     ended.append((watcher, refusal))
                 } else if case .secret(let hash) = watcher.caller.proof {
@@ -219,9 +243,11 @@ package final class Authenticator: Sendable {
                     "the tokens", period: Self.period, pause: Self.pause, retry: .milliseconds(200), logger: self.logger
                 ) { try await self.read() }
             }
+            var fingerprints = keys.fingerprints
             // Apart from the reads, because tokens also expire while a statement hangs.
             while (try? await Task.sleep(for: Self.period)) != nil {
-                sweep(all: false)
+                let before = exchange(&fingerprints, with: keys.fingerprints)
+                sweep(all: before != fingerprints)
                 logRefusals()
             }
         }

@@ -17,7 +17,8 @@ package struct Caller: Sendable {
     enum Proof {
         case ownProcess
         case secret(hash: String)
-        case jwt(userHash: String, issuedAt: Double?)
+        /// `key` is the fingerprint of the key that has signed it. A browser has the hash of its `session`.
+        case jwt(userHash: String, issuedAt: Double?, key: String, session: String?)
     }
 
     /// For callers that send no request, such as commands. Others come from the ``Authenticator``.
@@ -28,6 +29,9 @@ package struct Caller: Sendable {
         (self.principal, self.name, self.user, self.tokenID) = (principal, name, user, tokenID)
         (self.grants, self.kinds) = (grants, kinds)
     }
+
+    /// The user whose grants `enqueue:`, `read:` and `cancel:` hold only for that user's own jobs. Nil for operators and stored tokens.
+    package var confinedUser: String? { has(.operate) ? nil : user }
 
     package func has(_ grant: Grant) -> Bool { grants.contains { kinds.covers($0, grant) } }
 

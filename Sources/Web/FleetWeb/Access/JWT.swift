@@ -15,8 +15,8 @@ package enum JWT {
 
     /// Why a text cannot be the claim `sub`; nil if it can. It must be safe in headers, keys and logs.
     package static func flaw(inUser user: String) -> String? {
-        // A user reads the jobs with her name as their subject, and the subject of a token's job can be its principal.
-        if user.hasPrefix("token:") { return "a user cannot begin with token:" }
+        // A user reads the jobs with her name as their subject, and the subject of a job can be a principal.
+        if user.hasPrefix("token:") || user.hasPrefix("user:") { return "a user cannot begin with token: or user:" }
         let isPlain = user.unicodeScalars.allSatisfy {
             $0.isASCII && ($0.properties.isAlphabetic || "0123456789._@|:+-".unicodeScalars.contains($0))
         }
@@ -65,8 +65,10 @@ package enum JWT {
         }
     }
 
-    /// - Parameter bytes: claims whose signature is right.
-    static func caller(claims bytes: [UInt8], _ settings: JWTSettings, _ kinds: GrantKinds) throws(Problem) -> Caller {
+    /// - Parameter bytes: claims that the key with this fingerprint has signed.
+    static func caller(
+        claims bytes: [UInt8], key: String, session: String? = nil, _ settings: JWTSettings, _ kinds: GrantKinds
+    ) throws(Problem) -> Caller {
         guard let claims = try? RawJSON(bytes), let user = claims["sub"]?.string, let end = try time(claims, "exp")
         else {
             throw .invalidToken("the token needs the claims 'sub' (a string) and 'exp' (seconds since 1970)")
@@ -86,7 +88,8 @@ package enum JWT {
         }
         var caller = Caller(
             principal: "user:\(user)", name: user, user: user, grants: grants(claims, kinds), kinds: kinds)
-        (caller.proof, caller.expiresAt) = (.jwt(userHash: AccessSecret.hash(user), issuedAt: issuedAt), end)
+        caller.proof = .jwt(userHash: AccessSecret.hash(user), issuedAt: issuedAt, key: key, session: session)
+        caller.expiresAt = end
         return caller
     }
 

@@ -80,6 +80,7 @@ package final class JWTKeys: Sendable {
         /// `RS256` or `ES256`.
         package let algorithm: String
         fileprivate let key: SignatureKey
+        fileprivate let fingerprint: String
 
         package var pem: String {
             let lines = Data(key.der).base64EncodedString(options: [.lineLength64Characters, .endLineWithLineFeed])
@@ -93,6 +94,7 @@ package final class JWTKeys: Sendable {
     package let settings: JWTSettings
     /// For HS256, the current one first.
     package let secrets: [String]
+    private let secretFingerprints: [String]
     private let logger: Logger
     private let refresher = Refresher()
     private let state = Mutex<(keys: [PublicKey], askedAt: ContinuousClock.Instant?)>(([], nil))
@@ -101,7 +103,16 @@ package final class JWTKeys: Sendable {
     package init(_ settings: JWTSettings, logger: Logger) {
         (self.settings, self.logger) = (settings, logger)
         secrets = [settings.secret, settings.previousSecret].compactMap { $0 }
+        secretFingerprints = secrets.map { Self.fingerprint(Array($0.utf8)) }
     }
+
+    /// Names a key, and tells no more about a secret than a signature does.
+    private static func fingerprint(_ key: [UInt8]) -> String {
+        Digest.hexadecimal(Digest.hmac(of: Array("fingerprint".utf8), key: key).prefix(8))
+    }
+
+    /// Of all keys that are valid now.
+    var fingerprints: [String] { secretFingerprints + publicKeys.map(\.fingerprint) }
 
     /// Empty until ``run()`` has read them. They stay while their server is away.
     package var publicKeys: [PublicKey] { state.withLock { $0.keys } }
@@ -124,47 +135,48 @@ package final class JWTKeys: Sendable {
 
     /// Reads the public keys again, because a token names an unknown one. Does nothing if that was done a moment ago.
     ///
-    /// - Throws: if their server does not answer.
-    package func refresh() async throws {
+    /// - Throws: 503 if their server does not answer.
+    package func refresh() async throws(Problem) {
         guard settings.jwksURL != nil else { return }
         let isDue = state.withLock { state in
             if let askedAt = state.askedAt, .now < askedAt + settings.jwksPause { return false }
             state.askedAt = .now
             return true
         }
-        try await isDue ? refresher.awaitRead() : refresher.awaitRequestedRead()
+        do { try await isDue ? refresher.awaitRead() : refresher.awaitRequestedRead() } catch {
+            throw .unavailable("the keys of jwt.jwks_url cannot be read; send the same request again later")
+        }
     }
 
     /// Checks the signature and the claims. The ``Authenticator`` also knows who is revoked.
     package func caller(of token: String, _ kinds: GrantKinds) async throws(Problem) -> Caller {
         let parts = try JWT.Parts(token)
-        guard try await isSigned(parts) else {
+        guard let key = try await signer(of: parts) else {
             throw .invalidToken(
                 "the signature of the token is wrong; use HS256 with jwt.secret, or RS256 or ES256 with a key of jwt.jwks_url"
             )
         }
-        return try JWT.caller(claims: parts.claims, settings, kinds)
+        return try JWT.caller(claims: parts.claims, key: key, settings, kinds)
     }
 
-    private func isSigned(_ token: JWT.Parts) async throws(Problem) -> Bool {
+    /// The fingerprint of the key that has signed the token; nil if none has.
+    private func signer(of token: JWT.Parts) async throws(Problem) -> String? {
         if token.algorithm == "HS256" {
-            return secrets.contains {
+            return secrets.firstIndex {
                 Digest.areEqual(token.signature, Digest.hmac(of: token.signed, key: Array($0.utf8)))
-            }
+            }.map { secretFingerprints[$0] }
         }
-        guard ["RS256", "ES256"].contains(token.algorithm) else { return false }
+        guard ["RS256", "ES256"].contains(token.algorithm) else { return nil }
         // The id of the key is only a hint: a proxy cannot check it, and must give the same answer.
-        func isVerified() -> Bool {
+        func verifier() -> String? {
             let keys = publicKeys.filter { $0.algorithm == token.algorithm }
             return (keys.filter { $0.id == token.keyID } + keys.filter { $0.id != token.keyID })
-                .contains { $0.key.verifies(token.signature, of: token.signed) }
+                .first { $0.key.verifies(token.signature, of: token.signed) }?.fingerprint
         }
-        if isVerified() { return true }
-        if token.keyID != nil, publicKeys.contains(where: { $0.id == token.keyID }) { return false }
-        do { try await refresh() } catch {
-            throw .unavailable("the keys of jwt.jwks_url cannot be read; send the same request again later")
-        }
-        return isVerified()
+        if let key = verifier() { return key }
+        if token.keyID != nil, publicKeys.contains(where: { $0.id == token.keyID }) { return nil }
+        try await refresh()
+        return verifier()
     }
 
     private static func keys(in response: CurlResponse) throws -> [PublicKey] {
@@ -188,6 +200,6 @@ package final class JWTKeys: Sendable {
         guard let key, entry["use"]?.string ?? "sig" == "sig", entry["alg"]?.string ?? algorithm == algorithm else {
             return nil
         }
-        return PublicKey(id: entry["kid"]?.string, algorithm: algorithm, key: key)
+        return PublicKey(id: entry["kid"]?.string, algorithm: algorithm, key: key, fingerprint: fingerprint(key.der))
     }
 }

@@ -116,6 +116,8 @@ struct AccessList: Sendable {
     private(set) var secrets: [String: Secret] = [:]
     /// Seconds since 1970, by the hash of the user.
     private(set) var revoked: [String: Double] = [:]
+    /// When the sessions of users end, in seconds since 1970, by their hashes.
+    private(set) var userSessions: [String: Double] = [:]
 
     /// - Parameter version: read it first. If a change comes between the statements, the next version differs.
     init(version: String, from store: FleetStore) async throws {
@@ -125,7 +127,11 @@ struct AccessList: Sendable {
         self.version = version
         let tokens = Dictionary(uniqueKeysWithValues: try await store.tokens().map { ($0.id, $0) })
         for row in try await store.pool.execute(SQL.secretList) {
-            guard let token = tokens[try row.get("token_id")] else { continue }
+            guard let id: Int64 = try row.get("token_id") else {
+                userSessions[try row.get("hash")] = seconds(try row.get("expires_at"))
+                continue
+            }
+            guard let token = tokens[id] else { continue }
             let end = min(seconds(try row.get("expires_at")), seconds(token.expiresAt))
             secrets[try row.get("hash")] = Secret(token: token, expiresAt: end, isSession: try row.get("is_session"))
         }
@@ -135,11 +141,17 @@ struct AccessList: Sendable {
     }
 
     /// Why a caller is not valid any more; nil if it is.
-    func refusal(of caller: Caller) -> Problem? {
+    ///
+    /// - Parameter keys: ``JWTKeys/fingerprints``.
+    func refusal(of caller: Caller, keys: [String]) -> Problem? {
         switch caller.proof {
         case .ownProcess: return nil
-        case .jwt(let user, let issuedAt):
+        case .jwt(let user, let issuedAt, let key, let session):
             if caller.expiresAt <= WallClock.seconds { return .expired }
+            if let session, userSessions[session] == nil { return .unknownToken }
+            guard keys.contains(key) else {
+                return .invalidToken("the key that has signed the token was withdrawn; get a new token")
+            }
             guard let time = revoked[user], issuedAt ?? 0 <= time else { return nil }
             return .invalidToken(code: "token_revoked", "the token was revoked; get a new one, with the claim 'iat'")
         case .secret(let hash):

@@ -73,6 +73,18 @@ insert into gaia.token_secret (hash, token_id, expires_at, is_session)
 select $1, token_id, least(expires_at, now() + $3::int8 * interval '1 ms'), true from secret
 on conflict (hash) do nothing;
 
+-- name: userSessionAdd
+-- The user's oldest sessions make room, and the expired ones of all users are deleted.
+-- $1 hash of the session, $2 hash of the user, $3 lifetime in ms, $4 the most sessions of a user
+with ended as (
+    delete from gaia.token_secret
+    where user_hash is not null and expires_at <= now()
+       or hash in (select hash from gaia.token_secret where user_hash = $2 order by created_at desc offset $4::int8 - 1)
+)
+insert into gaia.token_secret (hash, user_hash, expires_at, is_session)
+values ($1, $2, now() + $3::int8 * interval '1 ms', true)
+on conflict (hash) do nothing;
+
 -- name: sessionRemove
 -- $1 hash
 delete from gaia.token_secret where hash = $1 and is_session;

@@ -19,11 +19,14 @@ create table gaia.token (
 create table gaia.token_secret (
     -- SHA-256, in hexadecimal. Secrets are 256 random bits, so a slow hash would add nothing.
     hash text primary key,
-    token_id bigint not null references gaia.token on delete cascade,
+    token_id bigint references gaia.token on delete cascade,
     expires_at timestamptz,
     -- A session works only as a cookie, and other secrets only in the header Authorization.
     is_session boolean not null default false,
-    created_at timestamptz not null default clock_timestamp()
+    created_at timestamptz not null default clock_timestamp(),
+    -- A session that began with a JWT has no token, but the SHA-256 of the claim `sub`.
+    user_hash text,
+    check ((token_id is null) = (user_hash is not null))
 );
 create index on gaia.token_secret (token_id);
 

@@ -368,7 +368,7 @@ def verdicts():
         *({name: start} for name in ("nbf", "iat") for start in (now + 9000, "1")),
         *({"aud": name} for name in (None, "gaia2", "gaia\0", ["x"], ["x"] * 8 + ["gaia"])),
         *({"iss": name} for name in (None, ISSUER + "/")),
-        *({"sub": sub} for sub in (None, "", 5, "a\n", "a\r\nB: c", "a;b;0", "a\0b", "x" * 129, "token:ada:0")),
+        *({"sub": sub} for sub in (None, "", 5, "a\n", "a\r\nB: c", "a;b;0", "a\0b", "x" * 129, "token:ada:0", "user:ada")),
     ]
     lacking = [{"scope": scope} for scope in (None, "", ["*"], "route:/ route:/chatter viewer", "xroute:/chat,view;*")]
     made = [[token(**claims) for claims in kind] for kind in (good, bad, lacking)]
