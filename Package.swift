@@ -409,7 +409,7 @@ let package = Package(
             texts: ["Assets"]),
 
         web.tests("FleetHTTPTests", ["FleetTestKit"]),
-        web.tests("FleetWebTests", ["FleetWeb", "WebTestKit"], exclude: ["Resources"]),
+        web.tests("FleetWebTests", ["FleetChaos", "FleetWeb", "WebTestKit"], exclude: ["Resources"]),
         web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
 
         // MARK: API: what users import.

@@ -345,12 +345,6 @@ pull:
   affinity_wait_ms: 5000
   # The maximum number of live workers and sessions of one token.
   workers: 1000
-  # For gaia mcp: the address of gaia web.
-  url: http://127.0.0.1:8080
-  # For gaia mcp: a token with the grants work:session and memory.
-  # token: gaia_0123abcd
-  # A file that contains that token.
-  # token_file: /run/secrets/gaia-pull-token
 
 # The service registry (docs/registry.md).
 registry:

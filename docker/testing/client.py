@@ -141,6 +141,6 @@ class Client:
                 continue
             event = json.loads(body)
             self.deliveries += 1
-            self.outcomes.setdefault(properties.correlation_id, set()).add(event["data"]["outcome"])
+            self.outcomes.setdefault(properties.correlation_id, set()).add(event["data"]["state"])
             self.ids.setdefault(properties.correlation_id, set()).add(event["id"])
             channel.basic_ack(method.delivery_tag)

@@ -42,4 +42,4 @@ for _, properties, body in channel.consume(replies, auto_ack=True, inactivity_ti
 event = json.loads(body)  # a CloudEvents document
 print(json.dumps(event, indent=2))
 connection.close()
-sys.exit(0 if event["data"]["outcome"] == "succeeded" else 1)
+sys.exit(0 if event["data"]["state"] == "succeeded" else 1)

@@ -3,8 +3,8 @@
 
 Run ./gaia up, and paste its export lines into a second terminal. There:
 
-    export GAIA_PULL_TOKEN=$(./gaia token add my-sessions --grant work:session)
-    docs/examples/lesson.py
+    TOKEN=$(./gaia token add my-sessions --grant work:session --grant enqueue:session)
+    GAIA_TOKEN=$TOKEN docs/examples/lesson.py
 
 The sessions only pretend to work. Real ones use gaia mcp; see docs/mcp.md.
 """
@@ -27,10 +27,10 @@ LESSON = f"calculator-{uuid.uuid4().hex[:6]}"
 finished, stop = set(), threading.Event()
 
 
-def post(path, token="GAIA_PULL_TOKEN", **body):
+def post(path, **body):
     """Repeats a request that gets no answer, or a status of 5xx."""
-    headers = {"Authorization": "Bearer " + os.environ[token], "Content-Type": "application/json"}
-    request = urllib.request.Request(os.environ["GAIA_PULL_URL"] + path, json.dumps(body).encode(), headers)
+    headers = {"Authorization": "Bearer " + os.environ["GAIA_TOKEN"], "Content-Type": "application/json"}
+    request = urllib.request.Request(os.environ["GAIA_URL"] + path, json.dumps(body).encode(), headers)
     for _ in range(10):
         try:
             return json.load(urllib.request.urlopen(request, timeout=10))
@@ -39,7 +39,7 @@ def post(path, token="GAIA_PULL_TOKEN", **body):
                 sys.exit(error.read().decode())
             print("trying again:", error, file=sys.stderr)
             time.sleep(1)
-    sys.exit("gaia web does not answer; check GAIA_PULL_URL")
+    sys.exit("gaia web does not answer; check GAIA_URL")
 
 
 def session(name):
@@ -65,13 +65,13 @@ def session(name):
     send("leave")
 
 
-for variable in ("GAIA_PULL_URL", "GAIA_PULL_TOKEN", "GAIA_TOKEN"):
+for variable in ("GAIA_URL", "GAIA_TOKEN"):
     if variable not in os.environ:
         sys.exit(f"{variable} is not set.\n\n{__doc__}")
 for number, (title, path) in enumerate(TASKS, 1):
     # The capability keeps real sessions away from these tasks. The priority puts them before real tasks.
     payload = {"title": title, "lesson": LESSON, "paths": [path], "capabilities": [LESSON], "priority": 100}
-    post("/v1/jobs", token="GAIA_TOKEN", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload)
+    post("/v1/jobs", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload)
 with concurrent.futures.ThreadPoolExecutor(3) as threads:
     try:
         for ended in concurrent.futures.as_completed([threads.submit(session, name) for name in ("ada", "grace", "linus")]):

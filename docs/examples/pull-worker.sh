@@ -1,7 +1,7 @@
 #!/bin/bash
-# A pull worker for the subsystem demo. It needs curl, jq, GAIA_PULL_URL and GAIA_PULL_TOKEN; see docs/pull-workers.md.
+# A pull worker for the subsystem demo. It needs curl, jq, GAIA_URL and GAIA_TOKEN; see docs/pull-workers.md.
 set -euo pipefail
-url=${GAIA_PULL_URL:?}/v1/workers token=${GAIA_PULL_TOKEN:?}
+url=${GAIA_URL:?}/v1/workers token=${GAIA_TOKEN:?}
 
 # Your code: reads a job, prints JSON. Nothing interrupts it. A long job must send progress, and stop if the response says so.
 handle() { jq '{greeting: "Hello, \(.payload.name)!"}'; }

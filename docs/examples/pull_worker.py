@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""A pull worker for the subsystem demo. It needs GAIA_PULL_URL and GAIA_PULL_TOKEN; see docs/pull-workers.md."""
+"""A pull worker for the subsystem demo. It needs GAIA_URL and GAIA_TOKEN; see docs/pull-workers.md."""
 import concurrent.futures, http.client, json, os, socket, sys, time, urllib.request, uuid
 
 def handle(job):  # Your code. Nothing interrupts it. A long job must send progress, and stop if the response says so.
     return {"greeting": f"Hello, {job['payload']['name']}!"}
 
 def post(path, **body):  # Repeats a request until it is answered. Returns {} if the lease or the job is lost.
-    headers = {"Authorization": "Bearer " + os.getenv("GAIA_PULL_TOKEN", ""), "Content-Type": "application/json"}
-    request = urllib.request.Request(os.environ["GAIA_PULL_URL"] + "/v1/workers" + path, json.dumps(body).encode(), headers)
+    headers = {"Authorization": "Bearer " + os.getenv("GAIA_TOKEN", ""), "Content-Type": "application/json"}
+    request = urllib.request.Request(os.environ["GAIA_URL"] + "/v1/workers" + path, json.dumps(body).encode(), headers)
     while True:
         try:
             return json.load(urllib.request.urlopen(request, timeout=10))

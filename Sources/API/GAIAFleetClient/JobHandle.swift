@@ -83,7 +83,7 @@ package struct ResultMessage: Sendable {
     package init(_ body: [UInt8], of identity: JobIdentity) throws {
         // Not normalised, so that the output stays as the handler wrote it.
         guard let data = RawJSON(unchecked: String(decoding: body, as: UTF8.self))["data"],
-            let outcome = data["outcome"]?.string
+            let outcome = data["state"]?.string
         else { throw FleetClientError.unreadable(identity, "the reply is not a result") }
         (self.outcome, self.data, self.identity) = (outcome, data, identity)
     }

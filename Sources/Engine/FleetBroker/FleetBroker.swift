@@ -9,7 +9,7 @@ import FleetModel
 ///  producer ──type──▶ gaia.jobs ──<subsystem>.#──▶ gaia.jobs.<subsystem> ──▶ worker
 ///       urgent.type ──▶        └─urgent.<subsystem>.#─▶ gaia.jobs.<subsystem>.high ──▶ the same worker, first
 ///                        └─ unroutable ─▶ gaia.unroutable                       │
-///                                                                               ├─▶ gaia.results  <type>.<outcome>
+///                                                                               ├─▶ gaia.results  <type>.<state>
 ///  dispatcher ◀── gaia.enqueue ◀── requests (delay, batch)                      ├─▶ reply_to
 ///                                                                               ├─▶ gaia.events   job.*
 ///                                                                               ├─▶ gaia.parked   back to gaia.jobs after a pause

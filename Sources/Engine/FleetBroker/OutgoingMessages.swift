@@ -5,7 +5,7 @@ import FleetModel
 let cloudEvent = "application/cloudevents+json"
 
 extension JobResult {
-    /// The result for all subscribers: exchange `gaia.results`, routing key `<type>.<outcome>`.
+    /// The result for all subscribers: exchange `gaia.results`, routing key `<type>.<state>`.
     package func message(correlationID: String?) -> AMQPMessage {
         AMQPMessage(
             exchange: FleetBroker.resultsExchange, routingKey: "\(type).\(state.rawValue)",
@@ -67,9 +67,9 @@ extension Rejection {
         // The description can quote the payload, so only the sender gets it.
         func body(message: String?) -> [UInt8] {
             CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
-                json.member("job", delivery.properties.type ?? delivery.routingKey)
+                json.member("type", delivery.properties.type ?? delivery.routingKey)
                 json.member("key", key)
-                json.member("outcome", "rejected")
+                json.member("state", "rejected")
                 json.member("reason", reason.rawValue)
                 if let message { json.member("message", message) }
             }
@@ -141,7 +141,7 @@ package struct JobEvent: Sendable {
             id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: job.key,
             time: result?.finishedAt
         ) { json in
-            json.member("job", job.type.name)
+            json.member("type", job.type.name)
             json.member("key", job.key)
             json.member("attempt", attempt)
             if let delay { json.member("retry_in_ms", delay.milliseconds) }

@@ -48,7 +48,7 @@ package struct SubjectEvent: Sendable {
             id: result.map { "\($0.id)/\(type)" }, source: job.type.subsystem, type: type, subject: job.key,
             time: result?.finishedAt
         ) { json in
-            json.member("job", job.type.name)
+            json.member("type", job.type.name)
             json.member("key", job.key)
             json.member("attempt", attempt)
             if let took { json.member("took_ms", took.milliseconds) }

@@ -72,6 +72,52 @@ package struct EnqueueResult: Sendable, Equatable {
     }
 }
 
+extension EnqueueResult {
+    /// The answers for immediate jobs whose key the ledger or an earlier job of the request has. Nil for a new job.
+    ///
+    /// - Parameter standing: from ``FleetStore/compareWithLedger(_:)``.
+    package static func repeats(among documents: [JobDocument], standing: [ScheduleAnswer?]) -> [EnqueueResult?] {
+        var first: [JobIdentity: JobDocument] = [:]
+        return zip(documents, standing).map { document, answer -> EnqueueResult? in
+            var line = EnqueueResult(key: document.job.key, type: document.job.type.name, status: .queued)
+            if let answer {
+                line.note(answer, of: document)
+            } else if let earlier = first[document.job.identity] {
+                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
+                line.status = isSame ? .duplicate : .conflict
+                line.message =
+                    isSame ? "the request has this job twice" : "another job in this request has the same key"
+            } else {
+                first[document.job.identity] = document
+                return nil
+            }
+            return line
+        }
+    }
+
+    fileprivate mutating func note(_ answer: ScheduleAnswer, of document: JobDocument) {
+        switch answer {
+        case .scheduled: status = .scheduled
+        case .duplicate(let state): (status, message) = (.duplicate, "the job is \(state.rawValue)")
+        case .conflict:
+            status = .conflict
+            message =
+                "the key already belongs to a job with another type or payload"
+                + (document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
+        case .upstreamNotAdded: break
+        case .cycle: (status, message) = (.invalid, "the job would wait for itself; remove the cycle from 'after'")
+        }
+    }
+}
+
+extension JobDocument {
+    /// Why the payload is too large; nil if it is not.
+    package func flaw(inSizeOver bytesMax: Int) -> String? {
+        guard job.payload.count > bytesMax else { return nil }
+        return "the payload has \(job.payload.count) bytes, but at most \(bytesMax) are allowed (limits.payload_bytes)"
+    }
+}
+
 /// Enqueues the jobs of a request, which came over AMQP or HTTP. Immediate jobs are published to the broker. Delayed jobs and
 /// schedules are written to the ledger. Jobs that no worker could run are refused. It returns after broker or ledger have
 /// confirmed.
@@ -91,7 +137,7 @@ package struct Enqueuer: Sendable {
     }
 
     private let store: FleetStore
-    private let publisher: AMQPPublisher
+    private let publisher: AMQPPublisher?
     private let payloadBytesMax: Int
     private let patience: Duration
     private let known: KnownTypesCache
@@ -99,10 +145,13 @@ package struct Enqueuer: Sendable {
     /// The most schedules in one request. Each needs its own statements.
     package static let schedulesMax = 100
 
-    /// - Parameter patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
-    ///   time limit for the broker.
-    package init(store: FleetStore, publisher: AMQPPublisher, payloadBytesMax: Int, check: JobCheck, patience: Duration)
-    {
+    /// - Parameters:
+    ///   - publisher: nil if the requests have only schedules.
+    ///   - patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
+    ///     time limit for the broker.
+    package init(
+        store: FleetStore, publisher: AMQPPublisher?, payloadBytesMax: Int, check: JobCheck, patience: Duration
+    ) {
         self.store = store
         self.publisher = publisher
         self.payloadBytesMax = payloadBytesMax
@@ -152,11 +201,7 @@ package struct Enqueuer: Sendable {
                     }
                 )
                 let flaw = flaws.removeFirst()
-                if document.job.payload.count > payloadBytesMax {
-                    line.status = .invalid
-                    line.message =
-                        "the payload has \(document.job.payload.count) bytes, but at most \(payloadBytesMax) are allowed"
-                } else if let flaw {
+                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? flaw {
                     line.status = .invalid
                     line.message = flaw
                 } else if let refusal = refusals[document.job.type] {
@@ -282,7 +327,7 @@ package struct Enqueuer: Sendable {
             }
             var (repeats, again): ([Entry], [Entry]) = ([], [])
             for (entry, answer) in zip(open, answers) {
-                note(answer, entry, &lines)
+                lines[entry.line].note(answer, of: entry.document)
                 switch answer {
                 case .upstreamNotAdded: again.append(entry)
                 case .scheduled where entry.document.isImmediate: lines[entry.line].status = .queued
@@ -333,24 +378,6 @@ package struct Enqueuer: Sendable {
         }
     }
 
-    private func note(_ answer: ScheduleAnswer, _ entry: Entry, _ lines: inout [EnqueueResult]) {
-        switch answer {
-        case .scheduled: lines[entry.line].status = .scheduled
-        case .duplicate(let state):
-            lines[entry.line].status = .duplicate
-            lines[entry.line].message = "the job is \(state.rawValue)"
-        case .conflict:
-            lines[entry.line].status = .conflict
-            lines[entry.line].message =
-                "the key already belongs to a job with another type or payload"
-                + (entry.document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
-        case .upstreamNotAdded: break
-        case .cycle:
-            lines[entry.line].status = .invalid
-            lines[entry.line].message = "the job would wait for itself; remove the cycle from 'after'"
-        }
-    }
-
     // MARK: To the broker
 
     /// Answers the jobs that the ledger already has, and repeats within the request.
@@ -368,27 +395,19 @@ package struct Enqueuer: Sendable {
             return []
         }
         var open: [Entry] = []
-        var first: [JobIdentity: JobDocument] = [:]
-        for (entry, answer) in zip(now, standing) {
-            let document = entry.document
-            if let answer {
-                note(answer, entry, &lines)
-                if answer != .conflict, document.job.replyTo != nil { open.append(entry) }
-            } else if let earlier = first[document.job.identity] {
-                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
-                lines[entry.line].status = isSame ? .duplicate : .conflict
-                lines[entry.line].message =
-                    isSame ? "the request has this job twice" : "another job in this request has the same key"
-                if isSame, document.job.replyTo != nil { open.append(entry) }
-            } else {
-                first[document.job.identity] = document
-                open.append((entry.line, document.with { $0.replyTo = $0.replyTo ?? newTo }))
+        for (entry, known) in zip(now, EnqueueResult.repeats(among: now.map(\.document), standing: standing)) {
+            guard let known else {
+                open.append((entry.line, entry.document.with { $0.replyTo = $0.replyTo ?? newTo }))
+                continue
             }
+            lines[entry.line] = known
+            if known.isSafe, entry.document.job.replyTo != nil { open.append(entry) }
         }
         return open
     }
 
     private func publish(_ now: [Entry], _ lines: inout [EnqueueResult]) async {
+        guard let publisher else { return precondition(now.isEmpty, "immediate jobs need a publisher") }
         let time = WallClock.milliseconds
         var spans: [any Span] = []
         let jobs = now.map { entry -> Job in

@@ -108,9 +108,9 @@ package struct JobResult: Sendable, Equatable {
             id: id, source: identity.subsystem, type: "job.\(state.rawValue)", subject: identity.key, time: finishedAt,
             reserving: 384 + (output?.utf8.count ?? 0) + (error?.utf8.count ?? 0)
         ) { json in
-            json.member("job", type)
+            json.member("type", type)
             json.member("key", identity.key)
-            json.member("outcome", state.rawValue)
+            json.member("state", state.rawValue)
             json.member("attempt", attempt)
             if let output { json.member("output", json: output) }
             if let error { json.member("error", json: error) }

@@ -144,12 +144,12 @@ package final class WaitRegistry: Sendable {
 
     private static func refusal(in body: [UInt8]) -> (JobIdentity, Wake)? {
         struct Event: Decodable {
-            struct Content: Decodable { let job, key, reason, message: String }
+            struct Content: Decodable { let type, key, reason, message: String }
             let data: Content
         }
         // Ignore messages in another format.
         guard let data = try? JSONDecoder().decode(Event.self, from: Data(body)).data,
-            let subsystem = data.job.split(separator: ".").first
+            let subsystem = data.type.split(separator: ".").first
         else { return nil }
         return (
             JobIdentity(subsystem: String(subsystem), key: data.key),

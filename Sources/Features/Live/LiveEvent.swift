@@ -28,7 +28,7 @@ struct LiveEvent: Sendable {
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
         if topic.map(Self.isAboutJobs) == true {
-            let type = (try? RawJSON(delivery.body))?["data"]?["job"]?.string
+            let type = (try? RawJSON(delivery.body))?["data"]?["type"]?.string
             about = delivery.routingKey == "job.rejected" ? .anyJob : type.map { .job(type: $0) } ?? .anyJob
         } else {
             about = .noJob

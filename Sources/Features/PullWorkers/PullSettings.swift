@@ -1,15 +1,11 @@
 import FleetModel
 import FleetStore
-import FleetWeb
 
 /// The settings `pull.…`.
 package struct PullSettings: SettingGroup {
     package var lease: Duration = FleetStore.leaseDefault
     package var affinityWait: Duration = .seconds(5)
     package var workersMax = 1_000
-    package var url = "http://\(HTTPSettings.listenDefault)"
-    package var token: String?
-    package var tokenFile: String?
 
     package init() {}
 
@@ -26,11 +22,5 @@ package struct PullSettings: SettingGroup {
             "How long a task is reserved for the sessions that prefer its lesson."),
         .number(
             "pull.workers", \.workersMax, 1...100_000, "The maximum number of live workers and sessions of one token."),
-        .text("pull.url", \.url, "For gaia mcp: the address of gaia web."),
-        .text(
-            "pull.token", \.token, example: "gaia_0123abcd",
-            "For gaia mcp: a token with the grants work:session and memory."),
-        .text(
-            "pull.token_file", \.tokenFile, example: "/run/secrets/gaia-pull-token", "A file that contains that token."),
     ]
 }

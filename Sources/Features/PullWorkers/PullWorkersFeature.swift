@@ -14,7 +14,6 @@ package struct PullWorkersFeature: Feature {
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
         functions: [EmbeddedText.pull_offers_sql, EmbeddedText.pull_requests_sql])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
-    package let webURLVariables = ["GAIA_PULL_URL"]
 
     package init() {}
 

@@ -71,8 +71,6 @@ package protocol Feature: Sendable {
     func topics(of caller: Caller) -> [String]
     /// Its routes and background work in `gaia web`.
     func web(_ context: WebContext) throws -> (any WebPart)?
-    /// Its clients read the URL of `gaia web` from these environment variables. `gaia up` prints them.
-    var webURLVariables: [String] { get }
 
     /// Periodic tasks of the leading dispatcher.
     func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty]
@@ -108,7 +106,6 @@ extension Feature {
     package func pages(_: PageSetup, settings _: FleetConfiguration) throws -> PagePart? { nil }
     package func topics(of _: Caller) -> [String] { [] }
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
-    package var webURLVariables: [String] { [] }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [any Duty] { [] }
     package func forget(_: String, in _: FleetStore) async throws -> [Erasure] { [] }
     package func tools(_: MCPContext) -> MCPToolSet? { nil }

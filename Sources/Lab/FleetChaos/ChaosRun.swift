@@ -217,7 +217,7 @@ package struct ChaosRun: Sendable {
             // Each session prefers another `gaia web`.
             let urls = addresses.indices.map { "http://\(addresses[($0 + index) % addresses.count])" }
             sessions.append(
-                try await supervisor("session-\(index + 1)", program.session + urls, ["GAIA_PULL_TOKEN": secret]))
+                try await supervisor("session-\(index + 1)", program.session + urls, ["GAIA_TOKEN": secret]))
         }
         return Supervisors(
             workers: workers, dispatchers: dispatchers, webs: webs, sessions: sessions, probeWorker: probeWorker,

@@ -165,7 +165,7 @@ struct ChaosCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let environment = ProcessInfo.processInfo.environment
-                guard let target = environment["GAIA_CHAOS_TARGET"], let token = environment["GAIA_PULL_TOKEN"] else {
+                guard let target = environment["GAIA_CHAOS_TARGET"], let token = environment["GAIA_TOKEN"] else {
                     throw ProcessFailure(.usage, "this command is only for internal use by './gaia chaos run'")
                 }
                 let session = ChaosSession(name: name, target: target, urls: urls, token: token)

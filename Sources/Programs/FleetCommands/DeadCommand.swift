@@ -26,16 +26,27 @@ struct DeadCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let groups = try await DeadSession.use(settings.load()) { try await $0.groups() }
+                let loaded = try settings.load()
+                let isRemote = RemoteFleet.ofEnvironment != nil && loaded.databaseURL == nil
+                let groups: [ListFailures.Group]
+                if isRemote {
+                    groups = try await loaded.perform(ListFailures()).groups
+                    Terminal.error("gaia: to list dead-lettered messages too, set GAIA_AMQP_URL and GAIA_DATABASE_URL")
+                } else {
+                    groups = try await DeadSession.use(loaded) { try await $0.groups() }
+                }
                 if json { return Terminal.print(try Terminal.json(groups)) }
-                if groups.isEmpty { return Terminal.print("no failed jobs and no dead-lettered messages") }
+                if groups.isEmpty {
+                    return Terminal.print(isRemote ? "no failed jobs" : "no failed jobs and no dead-lettered messages")
+                }
                 Terminal.print(
                     Terminal.table(
                         ["group", "count", "last", "type", "cause", "message"],
-                        groups.map {
-                            [
-                                $0.group, Terminal.grouped($0.count), $0.last ?? "-", $0.type, $0.cause,
-                                $0.message.count <= 90 ? $0.message : $0.message.prefix(89) + "…",
+                        groups.map { group -> [String] in
+                            let message = group.message ?? "-"
+                            return [
+                                group.group, Terminal.grouped(group.count), group.last ?? "-", group.type, group.cause,
+                                message.count <= 90 ? message : message.prefix(89) + "…",
                             ]
                         }))
             }

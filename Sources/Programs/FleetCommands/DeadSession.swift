@@ -84,14 +84,11 @@ struct DeadSession: Sendable {
         return name.subsystem == nil || name.subsystem == message.identity?.subsystem
     }
 
-    func groups() async throws -> [DeadGroupView] {
-        let jobs = try await store.discardedGroups().map {
-            DeadGroupView(
-                group: "d-\($0.fingerprint)", type: $0.type, cause: "\($0.kind) \($0.code)", message: $0.message,
-                count: $0.count, first: $0.first, last: $0.last)
-        }
+    func groups() async throws -> [ListFailures.Group] {
+        let context = OperationContext(settings: settings, store: store, caller: nil)
+        let jobs = try await ListFailures().perform(in: context).groups
         let messages = try await read().groups.map { group, members in
-            DeadGroupView(
+            ListFailures.Group(
                 group: group, type: members[0].type, cause: members[0].reason,
                 message: members[0].explanation, count: members.count, first: nil, last: nil)
         }

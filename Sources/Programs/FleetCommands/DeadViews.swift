@@ -3,13 +3,6 @@ import FleetHost
 import FleetModel
 import FleetStore
 
-/// A group as it is printed.
-struct DeadGroupView: Encodable {
-    let group, type, cause, message: String
-    let count: Int
-    let first, last: String?
-}
-
 /// A job or a message as it is printed.
 struct DeadItemView: Encodable {
     let group, subsystem, key, type, cause, message, at, worker, queue: String?

@@ -92,17 +92,15 @@ struct EnqueueCommand: AsyncParsableCommand {
     private func one(_ document: JobDocument, _ sender: any JobSender) async throws -> Bool {
         let job = document.job
         let named = document.with { $0.producer = "gaia enqueue" }
-        let (report, body) = wait ? try await sender.sendAndWait(named) : (try await sender.send([named])[0], nil)
-        guard let body else {
+        let (report, result) = wait ? try await sender.sendAndWait(named) : (try await sender.send([named])[0], nil)
+        guard let result else {
             print(job, report)
             return report.isSafe
         }
-        let result = try ResultMessage(body, of: job.identity)
         // Print the output or the error unchanged.
-        let detail = result.data["output"]?.text ?? result.data["error"]?.text ?? result.data["message"]?.string ?? ""
-        let text = String(decoding: body, as: UTF8.self)
-        Terminal.print(json ? PrintableText(json: text) : "\(job.identity) \(result.outcome)\n\(detail)")
-        return result.outcome == JobState.succeeded.rawValue
+        let (state, detail) = (result["state"]?.string ?? "", (result["output"] ?? result["error"])?.text ?? "")
+        Terminal.print(json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
+        return state == JobState.succeeded.rawValue
     }
 
     private func print(_ job: Job, _ report: EnqueueReport) {

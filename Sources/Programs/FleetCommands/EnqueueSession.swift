@@ -16,6 +16,8 @@ extension FleetClientError: ExitStatusError {
 /// A cache of what the fleet knows, so that a session does not read it again for each batch.
 private final class SeenTypes: Sendable {
     let state: Mutex<(types: KnownTypes, check: JobCheck)>
+    /// Whether the ledger has failed to compare jobs. Each further batch would wait for it again.
+    let isLedgerAway = Mutex(false)
 
     init(_ features: Features) {
         var check = features.jobCheck
@@ -28,8 +30,8 @@ private final class SeenTypes: Sendable {
 protocol JobSender: Sendable {
     /// - Returns: a report for each job, in the same order. A job is refused if it waits for one that is refused.
     func send(_ documents: [JobDocument]) async throws -> [EnqueueReport]
-    /// - Returns: the message with the job's result, unless the job was refused.
-    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: [UInt8]?)
+    /// - Returns: the `data` of the job's result, unless the job was refused.
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: RawJSON?)
 }
 
 extension [JobDocument] {
@@ -106,11 +108,15 @@ package struct EnqueueSession: JobSender {
         try await withFreshDeadline.enqueue(documents, withResults: false)
     }
 
-    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: [UInt8]?) {
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: RawJSON?) {
         let report = try await enqueue([document], withResults: true)[0]
         guard let pending = report.result else { return (report, nil) }
         guard let body = try await pending(left) else { throw FleetClientError.timedOut(document.job.identity) }
-        return (report, body)
+        let result = try ResultMessage(body, of: document.job.identity)
+        guard JobState(rawValue: result.outcome) == nil else { return (report, result.data) }
+        // A worker has refused the job.
+        let status = result.data["reason"]?.string == "conflict" ? "conflict" : "invalid"
+        return (EnqueueReport(status: status, message: result.data["message"]?.string), nil)
     }
 
     private func enqueue(_ documents: [JobDocument], withResults: Bool) async throws -> [EnqueueReport] {
@@ -121,10 +127,49 @@ package struct EnqueueSession: JobSender {
             // Without the ledger, the schema at hand decides.
             return (try? await configuration.askLedger("gaia enqueue") { try await $0.schemas(of: type) }) ?? []
         }
-        let refusals = zip(documents, flaws).map { $1 ?? ($0.isImmediate ? unknown[$0.job.type]?.description : nil) }
-        return try await documents.sendAccepted(refusals: refusals) {
-            try await transport.enqueue($0, withResults: withResults, within: left)
+        let refusals = zip(documents, flaws).map { document, flaw -> String? in
+            guard document.isImmediate else { return flaw }
+            return document.flaw(inSizeOver: configuration.shared.payloadBytesMax) ?? flaw
+                ?? unknown[document.job.type]?.description
         }
+        return try await documents.sendAccepted(refusals: refusals) { accepted in
+            try await publish(accepted, withResults: withResults)
+        }
+    }
+
+    /// Answers repeats and conflicts as `gaia web` does, and sends the other jobs. A repeat is sent only to get its result.
+    private func publish(_ documents: [JobDocument], withResults: Bool) async throws -> [EnqueueReport] {
+        // The dispatcher compares the others.
+        let dependencies = RequestDependencies(documents)
+        let lines = documents.indices.filter { documents[$0].isImmediate && !dependencies.isUpstream($0) }
+        let direct = lines.map { documents[$0] }
+        let standing = await compareWithLedger(direct)
+        var known = [EnqueueResult?](repeating: nil, count: documents.count)
+        let repeats = EnqueueResult.repeats(among: direct, standing: standing ?? direct.map { _ in nil })
+        for (line, answer) in zip(lines, repeats) { known[line] = answer }
+        let open = documents.indices.filter { line in
+            guard let answer = known[line] else { return true }
+            return answer.isSafe && (withResults || documents[line].job.replyTo != nil)
+        }
+        var reports = known.map { $0.map { EnqueueReport(status: $0.status.rawValue, message: $0.message) } }
+        let sent = try await transport.enqueue(open.map { documents[$0] }, withResults: withResults, within: left)
+        for (line, report) in zip(open, sent) where reports[line] == nil || withResults || !report.isSafe {
+            let isUnchecked = standing == nil && report.status == "queued" && !withResults
+            reports[line] = isUnchecked ? EnqueueReport(status: report.status, message: Self.unchecked) : report
+        }
+        return reports.compactMap(\.self)
+    }
+
+    private static let unchecked = "the ledger could not be read, so a worker checks whether the key is taken"
+
+    /// Nil if there is no ledger that answers. A producer needs only the broker.
+    private func compareWithLedger(_ documents: [JobDocument]) async -> [ScheduleAnswer?]? {
+        if documents.isEmpty { return [] }
+        guard configuration.databaseURL != nil, !seen.isLedgerAway.withLock({ $0 }) else { return nil }
+        // The reports say that the keys were not checked.
+        let standing = try? await configuration.askLedger("gaia enqueue") { try await $0.compareWithLedger(documents) }
+        seen.isLedgerAway.withLock { $0 = standing == nil }
+        return standing
     }
 
     /// Types that no worker handles. Reads the fleet's types and schemas if it has not seen these.

@@ -24,7 +24,7 @@ struct RemoteSender: JobSender {
         }
     }
 
-    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: [UInt8]?) {
+    func sendAndWait(_ document: JobDocument) async throws -> (report: EnqueueReport, result: RawJSON?) {
         let end = ContinuousClock.now + timeout
         var answer = try await post(document.line, wait: RemoteFleet.wait(until: end))
         // A user's token gets a key of its own.
@@ -42,7 +42,7 @@ struct RemoteSender: JobSender {
             identity: job, type: document.job.type.name, state: state, attempt: Int(answer["attempt"]?.text ?? "") ?? 0,
             finishedAt: answer["finished_at"]?.string ?? "", output: answer["output"]?.text,
             error: state == .succeeded ? nil : answer["errors"]?.elements?.last?.text)
-        return (EnqueueReport(status: "queued"), result.document)
+        return (EnqueueReport(status: "queued"), try ResultMessage(result.document, of: job).data)
     }
 
     /// - Returns: the answer, or what a refusal says about its jobs.

@@ -62,7 +62,7 @@ extension FleetConfiguration {
             webStart.ready(on: $0)
             let url = "http://\($0.description)"
             let variables =
-                (["GAIA_URL"] + features.on.flatMap(\.webURLVariables)).map { ($0, url) } + [("GAIA_TOKEN", token)]
+                [("GAIA_URL", url), ("GAIA_TOKEN", token)]
                 + (madeSecret.map { [("GAIA_JWT_SECRET", $0)] } ?? [])
             let exports: [PrintableText] = variables.map { "  export \($0)='\($1)'" }
             ready.partIsReady(adding: exports + (hasPage ? ["In a browser: \(url)/#token=\(token)"] : []))

@@ -143,7 +143,7 @@ struct JobMessageTests {
 struct DeadLetterTests {
     private struct Notice: Decodable {
         struct Content: Decodable {
-            var job, key, outcome, reason: String
+            var type, key, state, reason: String
             var message: String?
         }
         var type, subject: String
@@ -243,7 +243,7 @@ struct DeadLetterTests {
         for notice in notices {
             let event = try JSONDecoder().decode(Notice.self, from: Data(notice.body))
             #expect((event.type, event.subject) == ("gaia.job.rejected", "k-ä"))
-            #expect((event.data.job, event.data.key, event.data.outcome) == ("api.request.v1", "k-ä", "rejected"))
+            #expect((event.data.type, event.data.key, event.data.state) == ("api.request.v1", "k-ä", "rejected"))
             #expect(event.data.reason == "invalid-json")
             #expect(event.data.message == (notice.exchange.isEmpty ? "no \"JSON\"" : nil))
         }
@@ -281,7 +281,7 @@ struct AnswerTests {
     func event(_ kind: JobEvent.Kind) throws {
         struct Event: Decodable {
             struct Content: Decodable {
-                var job, key: String
+                var type, key: String
                 var attempt: Int
                 var retryInMilliseconds: Int?
                 var `for`: String?
@@ -304,7 +304,7 @@ struct AnswerTests {
         #expect((message.exchange, message.routingKey) == ("gaia.events", "job.\(kind.rawValue)"))
         let event = try JSONDecoder().decode(Event.self, from: Data(message.body))
         #expect(UUID(uuidString: event.id) != nil && event.type == "gaia.job.\(kind.rawValue)")
-        #expect((event.data.job, event.data.key, event.data.attempt) == ("api.request.v1", "k-ä", 2))
+        #expect((event.data.type, event.data.key, event.data.attempt) == ("api.request.v1", "k-ä", 2))
         #expect(event.data.retryInMilliseconds == (kind == .retrying ? 3_000 : nil))
         #expect(event.data.for == nil)
         #expect(event.data.error == ["code": "x"])

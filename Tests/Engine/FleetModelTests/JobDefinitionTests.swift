@@ -87,7 +87,7 @@ struct JobResultTests {
                 var attempt: Int
                 var worker: String
             }
-            var job, key, outcome: String
+            var type, key, state: String
             var attempt: Int
             var output: [Int]?
             var error: Fault?
@@ -113,7 +113,7 @@ struct JobResultTests {
         #expect(document.time == "2026-01-02T03:04:05.678Z")
         #expect(document.datacontenttype == "application/json")
         #expect(
-            (document.data.job, document.data.key, document.data.outcome) == ("api.request.v1", "k\"1\n", "succeeded"))
+            (document.data.type, document.data.key, document.data.state) == ("api.request.v1", "k\"1\n", "succeeded"))
         #expect(document.data.attempt == 3)
         #expect(document.data.output == [1, 2])
         #expect(document.data.error == nil)

@@ -33,7 +33,7 @@ struct JobPathTests {
             #expect(event["subject"] == .string("greeting"))
             #expect(event["datacontenttype"] == .string("application/json"))
             #expect(event["time"]?.string?.hasSuffix("Z") == true)
-            #expect(event["data"]?["job"] == .string("test.work.v1"))
+            #expect(event["data"]?["type"] == .string("test.work.v1"))
             #expect(reply.key == "greeting")
             #expect(reply.outcome == "succeeded")
             #expect(reply.attempt == 1)

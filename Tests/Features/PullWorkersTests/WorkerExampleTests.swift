@@ -17,7 +17,8 @@ struct WorkerExampleTests {
     func worker(file: String) async throws {
         #expect(try String(contentsOfFile: "\(folder)/\(file)", encoding: .utf8).count { $0 == "\n" } <= 40)
         try await PullFleet.use { pull in
-            async let run = Program.run("\(folder)/\(file)", [], environment: pull.environment, within: testTimeout)
+            let environment = ["GAIA_URL": pull.web.url, "GAIA_TOKEN": pull.secret]
+            async let run = Program.run("\(folder)/\(file)", [], environment: environment, within: testTimeout)
             try await pull.enqueue("bad", payload: "[]")
             #expect(try await pull.fleet.mailbox.result(of: "bad").outcome == "discarded")
             let output = try await pull.gaia(
@@ -33,10 +34,11 @@ struct WorkerExampleTests {
     @Test("Three sessions do a lesson of ten tasks, and the example can run again")
     func lesson() async throws {
         try await PullFleet.use { pull in
+            let token = try await pull.web.addToken("lesson", "work:session", "enqueue:session")
             for _ in 1...2 {
                 let run = try await Program.run(
                     "\(folder)/lesson.py", [],
-                    environment: pull.environment.merging(["GAIA_TOKEN": HTTPFleet.token]) { $1 })
+                    environment: ["GAIA_URL": pull.web.url, "GAIA_TOKEN": token])
                 #expect(run.status.isSuccess && run.output.ranges(of: " finishes ").count == 10, "\(run.output)")
             }
             #expect(try await pull.store.lessons().map(\.done) == [10, 10])

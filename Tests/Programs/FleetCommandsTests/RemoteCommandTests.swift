@@ -32,6 +32,15 @@ struct RemoteCommandTests {
             let viewer = Shell(environment: ["GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("bob", "view")])
             let local = Shell(environment: web.fleet.place.environment)
             try await jobs(remote, web.fleet)
+            let again = "enqueue --type test.work.v1 --key now --json --payload"
+            for (rest, status, words) in [
+                (#"{"text":"a"}"#, 0, #""status":"duplicate""#), (#"{"text":"b"}"#, 1, #""code":"key_conflict""#),
+                (#"{"text":"a"} --wait --timeout 1h"#, 0, #"{"type":"test.work.v1","key":"now","state":"succeeded""#),
+            ] as [(String, Int32, String)] {
+                let printed = try await local("\(again) \(rest)", status: status, saying: words)
+                #expect(try await remote("\(again) \(rest)", status: status) == printed)
+            }
+            try await viewer("dead list", saying: "permanent broken")
             try await remote("pause test --reason why", saying: "test is paused")
             try await remote("limit set api.host.* --rate 2.5 --concurrency 3", saying: "2.50 per second")
             try await remote("limit close mail --for 1h", saying: "mail is closed until")

@@ -54,7 +54,7 @@ struct SeparationTests {
                     let result = try await gaia(
                         "enqueue", "--wait", "--json", "--type", "process.run.v1", "--key", "spy", "--payload",
                         #"{"executable": "\#(tricks)", "arguments": ["spy", "\#(mark)"]}"#)
-                    let output = try JSONValue(Array(result.utf8))["data"]?["output"]
+                    let output = try JSONValue(Array(result.utf8))["output"]
                     let findings = try #require(output?["stdout"]?["text"]?.string, "\(result)").split(separator: "\n")
                     for name in ["chrom", "process-tricks:", "gaia:"] {
                         #expect(findings.contains { $0.hasPrefix(name) }, "it saw \(name): \(findings)")

@@ -118,7 +118,7 @@ package struct ReceivedMessage: Sendable, CustomStringConvertible {
     package var id: String? { document["id"]?.string }
     package var type: String? { document["type"]?.string }
     package var key: String? { document["data"]?["key"]?.string }
-    package var outcome: String? { document["data"]?["outcome"]?.string }
+    package var outcome: String? { document["data"]?["state"]?.string }
     package var attempt: Int? { document["data"]?["attempt"]?.int }
     package var output: JSONValue? { document["data"]?["output"] }
     package var errorCode: String? { document["data"]?["error"]?["code"]?.string }

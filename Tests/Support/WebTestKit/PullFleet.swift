@@ -31,9 +31,9 @@ package struct PullFleet: Sendable {
         }
     }
 
-    /// For commands, `gaia mcp` and the examples.
+    /// For commands. A script that runs them passes the two added variables on to `gaia mcp`, as its URL and its token.
     package var environment: [String: String] {
-        fleet.place.environment.merging(["GAIA_PULL_URL": web.url, "GAIA_PULL_TOKEN": secret]) { $1 }
+        fleet.place.environment.merging(["GAIA_TEST_WEB_URL": web.url, "GAIA_TEST_WEB_TOKEN": secret]) { $1 }
     }
 
     /// Runs a command, and expects this exit status.

@@ -1,7 +1,9 @@
 import AMQPClient
+import FleetChaos
 import FleetModel
 import FleetTestKit
 import FleetWeb
+import Foundation
 import PostgresClient
 import TestSupport
 import Testing
@@ -194,8 +196,8 @@ struct HTTPAPIOutageTests {
         ]
     }
 
-    @Test("Without the database every request gets 'try again later', and nothing is enqueued")
-    func database() async throws {
+    @Test("If the database has never answered, no token can be checked, and every request gets 'try again later'")
+    func databaseAtStart() async throws {
         try await Isolated.use { place in
             let away = try PostgresConfiguration(url: "postgres://gaia:secret@\(Self.nowhere)/gaia")
             try await HTTPInProcess.use(place) { configuration in
@@ -203,17 +205,48 @@ struct HTTPAPIOutageTests {
                 configuration.backendTimeout = .milliseconds(200)
             } _: { address in
                 try await HTTPClient.use { http in
-                    for (what, answer) in try await ask(address, http) {
-                        if what == "health" {
-                            #expect(answer.status == 200)
-                        } else {
-                            #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
-                            #expect(!answer.text.contains("secret"))
-                        }
+                    for (what, answer) in try await ask(address, http) where what != "health" {
+                        #expect(answer.isProblem(503) && !answer.text.contains("secret"), "\(what): \(answer)")
                     }
                 }
             }
-            #expect(try await place.ready(in: "gaia.unroutable") ?? 0 == 0)
+        }
+    }
+
+    @Test("Without the database every request gets 'try again later', and nothing is enqueued")
+    func database() async throws {
+        try await withRisingLimit(from: .milliseconds(200), until: "the database to answer") { limit in
+            try await Isolated.use { place in
+                let url = try #require(place.environment["GAIA_DATABASE_URL"])
+                let port = try #require(URLComponents(string: url)?.port)
+                let link = try await FaultyLink.start(to: port)
+                let linked = try PostgresConfiguration(url: url.replacing(":\(port)/", with: ":\(link.port)/"))
+                var answers: [String: HTTPAnswer] = [:]
+                try await HTTPInProcess.use(place) { configuration in
+                    configuration.database = linked
+                    configuration.backendTimeout = limit
+                } _: { address in
+                    try await HTTPClient.use { http in
+                        // Otherwise the requests would end where their token is checked.
+                        guard try await http.send("GET", "http://\(address)/v1/schedules").status == 200 else { return }
+                        link.setDown(true)
+                        // This finds the connection that was cut. A statement on it has an unknown outcome.
+                        _ = try await http.send("GET", "http://\(address)/v1/schedules")
+                        answers = try await ask(address, http)
+                    }
+                }
+                try await link.close()
+                guard let now = answers["now"], let many = answers["many"] else { return false }
+                #expect(answers.removeValue(forKey: "health")?.status == 200)
+                for (what, answer) in answers {
+                    #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
+                    #expect(!answer.text.contains("postgres://"))
+                }
+                #expect(now.json["job"]?["status"] == .string("failed"), "\(now)")
+                #expect(many.json["jobs"]?.array?.map { $0["status"]?.string } == ["failed", "failed"], "\(many)")
+                #expect(try await place.ready(in: "gaia.unroutable") ?? 0 == 0)
+                return true
+            }
         }
     }
 

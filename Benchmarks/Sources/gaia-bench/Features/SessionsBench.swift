@@ -62,7 +62,7 @@ struct SessionsBench: Benchmark {
         try await Lab.run(
             report,
             settings: [
-                "GAIA_PULL_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)",
+                "GAIA_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)",
             ]
         ) {
             lab in
@@ -87,7 +87,7 @@ struct SessionHost: AsyncParsableCommand {
 
     func run() async throws {
         try await report {
-            guard let token = ProcessInfo.processInfo.environment["GAIA_PULL_TOKEN"] else {
+            guard let token = ProcessInfo.processInfo.environment["GAIA_TOKEN"] else {
                 throw ProcessFailure(.usage, "this command is only for internal use by './gaia bench sessions'")
             }
             // A heartbeat must not wait for the connection of a long poll.

@@ -281,7 +281,7 @@ begin
     end if;
     if cause.verdict = 'blocked' and not was_blocked then
         insert into gaia.outbox (topic, type, subject, data)
-        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('job', job.type, 'key', the_key, 'upstream', cause.upstream));
+        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('type', job.type, 'key', the_key, 'upstream', cause.upstream));
     end if;
 
     -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.

@@ -19,8 +19,8 @@ struct MCPCommand: AsyncParsableCommand {
         abstract:
             "Let an AI coding tool take tasks and use the fleet's other tools, through the Model Context Protocol.",
         discussion: """
-            Your coding tool starts this command, and talks to it on standard input and output. It needs only pull.url \
-            (GAIA_PULL_URL), and pull.token (GAIA_PULL_TOKEN) or pull.token_file. See docs/mcp.md.
+            Your coding tool starts this command, and talks to it on standard input and output. It needs only GAIA_URL, \
+            and GAIA_TOKEN or --token-file. See docs/mcp.md.
             """)
 
     @OptionGroup var settings: SettingsOptions
@@ -44,28 +44,42 @@ struct MCPCommand: AsyncParsableCommand {
         help: ArgumentHelp("Sessions with the same token and project share what their tools store.", valueName: "name"),
         transform: shortName)
     var project = "project"
+    @Option(name: .long, help: ArgumentHelp("A file with the token; it replaces GAIA_TOKEN.", valueName: "path"))
+    var tokenFile: String?
 
     /// How long to repeat a request before a tool reports an error.
     private static let patience: Duration = .seconds(3)
 
+    private func credential() throws -> (url: String, token: String) {
+        let environment = ProcessInfo.processInfo.environment
+        var token = environment["GAIA_TOKEN", default: ""]
+        if let tokenFile {
+            do { token = try String(contentsOfFile: tokenFile, encoding: .utf8) } catch {
+                throw ConfigurationError("--token-file \(tokenFile) cannot be read: \(error.localizedDescription)")
+            }
+        }
+        token = token.trimmingCharacters(in: .whitespacesAndNewlines)
+        guard !token.isEmpty else {
+            throw ConfigurationError(
+                "gaia mcp needs a token: set GAIA_TOKEN or --token-file; to create one: "
+                    + "gaia token add NAME --grant work:session --grant memory")
+        }
+        guard let url = environment["GAIA_URL"], url.hasPrefix("http://") || url.hasPrefix("https://") else {
+            throw ConfigurationError("GAIA_URL must be the address of gaia web, and begin with http:// or https://")
+        }
+        return (url, token)
+    }
+
     func run() async throws {
         try await report {
             let loaded = try settings.load()
-            let pull = try loaded.settings(PullSettings.self)
-            guard let token = try loaded.secret("pull", pull.token, pull.tokenFile) else {
-                throw ConfigurationError(
-                    "gaia mcp needs a token: set pull.token (GAIA_PULL_TOKEN) or pull.token_file; to create one: "
-                        + "gaia token add NAME --grant work:session --grant memory")
-            }
-            guard pull.url.hasPrefix("http://") || pull.url.hasPrefix("https://") else {
-                throw ConfigurationError("pull.url (GAIA_PULL_URL) must begin with http:// or https://")
-            }
+            let (url, token) = try credential()
             let host = ProcessInfo.processInfo.hostName
             var profile = PullProfile(
                 name: try SessionName.reserve(name, host: host), host: host, subsystems: [SessionTask.type.subsystem])
             (profile.lesson, profile.capabilities, profile.hours, profile.zone) = (lesson, capability, hours, zone)
             let curl = CurlMulti()
-            let client = PullClient(urls: [pull.url], token: token, curl: curl, patience: Self.patience)
+            let client = PullClient(urls: [url], token: token, curl: curl, patience: Self.patience)
             let session = CodingSession(profile, kind: kind, client: client, logger: loaded.logger)
             let context = MCPContext(client: profile.name, project: project) { method, path, body in
                 do { return try await client.send(path, body, method: method) } catch is CurlError {

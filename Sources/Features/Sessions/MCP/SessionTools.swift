@@ -53,7 +53,7 @@ extension CodingSession {
         guard error is CurlError || failure?.status ?? 0 >= 500 else { return "\(error)" }
         return
             "The fleet is not available (\(error)). Keep working on your task if you have one, and repeat this call later. "
-            + "If this lasts, ask your user to check gaia web and GAIA_PULL_URL."
+            + "If this lasts, ask your user to check gaia web and GAIA_URL."
     }
 
     private nonisolated func send(_ verb: PullVerb, _ arguments: MCPTool.Arguments, _ members: [String: JSONValue])

@@ -115,13 +115,6 @@ extension Caller {
 }
 
 extension OperationContext {
-    /// ``Features/admit(_:from:isGranted:)`` and ``JobCheck``, for an operation that stores a job.
-    package func admit(_ document: JobDocument) async throws -> JobDocument {
-        let admitted = try caller.map { try settings.features.admit(document, from: $0) } ?? document
-        try await checkPayload(of: admitted)
-        return admitted
-    }
-
     /// - Returns: false if only a worker can check the payload.
     @discardableResult
     package func checkPayload(of document: JobDocument) async throws -> Bool {

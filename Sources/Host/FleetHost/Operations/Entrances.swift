@@ -103,7 +103,7 @@ extension Problem: ExitStatusError {
     init?(refusal error: any Error) {
         if let problem = error as? Problem {
             self = problem
-        } else if error is ProcessFailure || error is UnknownZone || error is AMQPError || DatabaseFault.isData(error) {
+        } else if error is ProcessFailure || error is AMQPError || DatabaseFault.isData(error) {
             let failure = ProcessFailure(error)
             switch failure.status {
             case .usage: self.init(.unprocessableContent, failure.description)

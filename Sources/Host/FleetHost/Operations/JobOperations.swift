@@ -295,6 +295,46 @@ package struct ReplayJob: FleetOperation {
     }
 }
 
+/// The failed jobs by cause, latest first.
+package struct ListFailures: FleetOperation {
+    package struct Answer: Codable, Sendable { package let groups: [Group] }
+
+    package struct Group: Codable, Sendable {
+        package let group, type, cause: String
+        /// Nil if the caller cannot read the jobs of the type.
+        package let message: String?
+        package let count: Int
+        package let first, last: String?
+
+        package init(
+            group: String, type: String, cause: String, message: String?, count: Int, first: String?, last: String?
+        ) {
+            (self.group, self.type, self.cause, self.message) = (group, type, cause, message)
+            (self.count, self.first, self.last) = (count, first, last)
+        }
+    }
+
+    package static let endpoint = Endpoint(.get, "/v1/failures", needs: .grant(.view))
+    /// Over HTTP, the most causes to look at.
+    private static let causesMax = 2_000
+
+    package init() {}
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        // Messages can be about the jobs of other users.
+        if context.confinedUser != nil { try context.require(.operate) }
+        let isBounded = context.caller != nil
+        let groups = try await context.store.discardedGroups(
+            causesMax: isBounded ? Self.causesMax : nil, countMax: isBounded ? FleetOverview.countMax : nil)
+        return Answer(
+            groups: groups.map {
+                Group(
+                    group: "d-\($0.fingerprint)", type: $0.type, cause: "\($0.kind) \($0.code)",
+                    message: context.hides($0.type) ? nil : $0.message, count: $0.count, first: $0.first, last: $0.last)
+            })
+    }
+}
+
 /// Lets the leading dispatcher replay the failed jobs with one cause, in waves.
 package struct ReplayGroup: FleetOperation {
     package struct Answer: Codable, Sendable { package let group: String }

@@ -1,4 +1,5 @@
 import FleetConfiguration
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -122,7 +123,8 @@ package struct ShowSchedule: FleetOperation, NamesSchedule {
     }
 }
 
-/// Adds or changes a schedule. Over HTTP that is a job with `cron`, so the route for all jobs serves it.
+/// Adds or changes a schedule. That is a job with `cron`, so the `Enqueuer` does it at every entrance, and the route for all
+/// jobs serves it.
 package struct SetSchedule: FleetOperation, NamesSchedule {
     /// The members of an `EnqueueResult` that matter here.
     package struct Answer: Codable, Sendable {
@@ -136,6 +138,7 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
     }
 
     package static let endpoint = Endpoint(.post, "/v1/jobs", needs: .grant(.operate))
+    private static let patience: Duration = .seconds(10)
     private let schedule: CronSchedule
 
     package init(_ schedule: CronSchedule) { self.schedule = schedule }
@@ -156,23 +159,21 @@ package struct SetSchedule: FleetOperation, NamesSchedule {
     var name: String { schedule.job.key }
     package var change: Change? { Change("set schedule", on: name) }
 
-    package func check(in context: OperationContext) async throws {
+    package func check(in context: OperationContext) throws {
         try checkName()
         try context.settings.features.require(subsystems: [schedule.job.type.subsystem])
-        if let refusal = try await context.store.knownTypes().refusal(of: schedule.job.type) {
-            throw Problem(.unprocessableContent, "\(refusal)")
-        }
-        let bytesMax = context.settings.shared.payloadBytesMax
-        guard schedule.payload.utf8.count <= bytesMax else {
-            throw Problem(.unprocessableContent, "the payload can have at most \(bytesMax) bytes")
-        }
-        _ = try await context.admit(document)
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let answer = try await context.store.put(schedule)
-        return Answer(
-            status: answer.isChanged ? "scheduled" : "duplicate", message: answer.remark, nextAt: answer.nextAt)
+        let features = context.settings.features
+        let admitted = try context.caller.map { try features.admit(document, from: $0) } ?? document
+        let enqueuer = Enqueuer(
+            store: context.store, publisher: nil, payloadBytesMax: context.settings.shared.payloadBytesMax,
+            check: features.jobCheck, patience: Self.patience)
+        enqueuer.add(try await features.definitions())
+        let line = await enqueuer.enqueue([.success(admitted)], producer: nil, repeats: .answered())[0]
+        guard line.isSafe else { throw line.problem }
+        return Answer(status: line.status.rawValue, message: line.message, nextAt: line.nextAt)
     }
 
     package func outcome(of answer: Answer) -> String? { answer.status == "scheduled" ? "The schedule was set." : nil }

@@ -159,11 +159,11 @@ def hidden():
     ]
     start = [client.subscribe("job.#") for client, _ in clients][0]
     for type in types:
-        publish("job.rejected" if type == "rejected" else "job.discarded", {"data": {"job": type}})
+        publish("job.rejected" if type == "rejected" else "job.discarded", {"data": {"type": type}})
     for client, wanted in clients:
-        same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
+        same([data["data"]["type"] for data in client.data(len(wanted))], wanted)
         client.subscribe("job.#", start)
-        same([data["data"]["job"] for data in client.data(len(wanted))], wanted)
+        same([data["data"]["type"] for data in client.data(len(wanted))], wanted)
     if not usability:
         return
     teacher = page("class:7b")

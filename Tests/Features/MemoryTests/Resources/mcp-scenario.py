@@ -3,7 +3,7 @@
 
 async def scenario():
     other = (await gaia("token", "add", "other", "--grant", "work:session", "--grant", "memory")).strip()
-    async with session() as a, session() as b, session("--project", "x") as c, session(GAIA_PULL_TOKEN=other) as d:
+    async with session() as a, session() as b, session("--project", "x") as c, session(GAIA_TOKEN=other) as d:
         await a("remember", "Saved as memory 1", content="The tests need make check")
         await b("remember", "Already saved as memory 1", content="The tests need make check")
         await b("recall", "make check", query="How do I run a test?")

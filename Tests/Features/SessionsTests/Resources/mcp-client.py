@@ -8,7 +8,7 @@ from mcp.types import Implementation
 
 GAIA = os.path.abspath(sys.argv[1])
 # gaia mcp gets no address of a database or a broker.
-ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith("GAIA_PULL_")}
+ENVIRONMENT = {"GAIA_" + name: os.getenv("GAIA_TEST_WEB_" + name, "") for name in ("URL", "TOKEN")}
 
 
 async def gaia(*arguments, status=0):
@@ -70,7 +70,7 @@ class Link:
     async def serve(self, reader, writer):
         if self.is_down:
             return writer.close()
-        web = await asyncio.open_connection(*ENVIRONMENT["GAIA_PULL_URL"].removeprefix("http://").split(":"))
+        web = await asyncio.open_connection(*ENVIRONMENT["GAIA_URL"].removeprefix("http://").split(":"))
         self.writers.append(writer)
         await asyncio.gather(self.copy(reader, web[1]), self.copy(web[0], writer))
 
@@ -168,7 +168,7 @@ async def restarts():
 async def leases():
     link = await Link().start()
     await enqueue("one")
-    async with session(GAIA_PULL_URL=link.url) as a, session() as b:
+    async with session(GAIA_URL=link.url) as a, session() as b:
         (await link.hold(b'"payload"', a.take())).cancel()
         assert (await b.take())["attempt"] == 1
         await enqueue("two")
@@ -190,7 +190,7 @@ async def leases():
 async def outages():
     link = await Link().start()
     link.cut()
-    async with session(mode="legacy", GAIA_PULL_URL=link.url) as a:
+    async with session(mode="legacy", GAIA_URL=link.url) as a:
         await a("next_task", "not available", error=True)
         link.is_down = False
         waiting = asyncio.create_task(a.take())
@@ -214,9 +214,10 @@ async def outages():
 
 async def bad_input():
     assert "gaia token add" in await gaia("mcp", status=78)
+    assert "cannot be read" in await gaia("mcp", "--token-file", "/nowhere", status=78)
     assert "HH:MM" in await gaia("mcp", "--hours", "docs=9-12", status=64)
     silent = socket.create_server(("127.0.0.1", 0))
-    os.environ.update(GAIA_PULL_URL=f"http://127.0.0.1:{silent.getsockname()[1]}", GAIA_PULL_TOKEN="any")
+    os.environ.update(GAIA_URL=f"http://127.0.0.1:{silent.getsockname()[1]}", GAIA_TOKEN="any")
 
     def request(id, method, /, **params):
         return json.dumps({"jsonrpc": "2.0", "id": id, "method": method, "params": params}).encode()
