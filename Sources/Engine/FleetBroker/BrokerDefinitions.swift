@@ -58,7 +58,8 @@ package struct BrokerDefinitions: Sendable {
             return switch self {
             case .worker: "^gaia[.]jobs[.].+$"
             case .dispatcher: "^gaia[.](enqueue|unroutable)$"
-            case .web: "^gaia[.](\(others)(jobs|wait)[.].+)$"
+            // It erases people from dead letters.
+            case .web: "^gaia[.](\(others)dead|unroutable|(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues
             case .monitor: Self.nothing
             case .operator: "^gaia[.](dead|unroutable)$"

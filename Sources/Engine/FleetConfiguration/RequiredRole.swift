@@ -16,8 +16,8 @@ package enum RequiredRole {
             // For a queue, compare the read permission: every role that can declare a queue can also read it.
             matches(isQueue ? role.read(added: []) : isSetup ? role.configure : role.write, name)
         }
-        // The role with the fewest permissions.
-        guard let role = may.first(where: { $0 != .admin }) ?? may.first else { return nil }
+        // The role with the fewest permissions. People should not use that of `gaia web`.
+        guard let role = may.first(where: { $0 != .admin && $0 != .web }) ?? may.first else { return nil }
         return "this needs the broker user gaia-\(role.rawValue) (docs/roles.md)"
     }
 

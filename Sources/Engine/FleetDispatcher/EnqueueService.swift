@@ -19,6 +19,7 @@ import Tracing
 /// is stored safely. After a crash it is redelivered, and jobs that were already enqueued are recognised by their keys.
 final class EnqueueService: Sendable {
     private let enqueuer: Enqueuer
+    private let store: FleetStore
     private let publisher: AMQPPublisher
     private let consumer: AMQPConsumer
     private let name: String
@@ -34,6 +35,7 @@ final class EnqueueService: Sendable {
         check: JobCheck, metrics: RequestMetrics, logger: Logger
     ) {
         self.metrics = metrics
+        self.store = store
         enqueuer = Enqueuer(
             store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check, patience: Self.patience)
         self.publisher = publisher
@@ -154,11 +156,18 @@ final class EnqueueService: Sendable {
 
     private func refuse(_ delivery: AMQPDelivery, _ rejection: Rejection) async {
         metrics.wasRefused()
-        logger.notice("dead-lettered (\(rejection.reason.rawValue)): an enqueue request: \(rejection)")
+        var (delivery, rejection, isDropped) = (delivery, rejection, false)
+        do { isDropped = try await rejection.screen(&delivery, by: store.screen) } catch {
+            // The request must not be lost because the database is away.
+            logger.warning("an enqueue request is dead-lettered without a check for erased people: \(error)")
+        }
+        logger.notice(
+            "\(isDropped ? "dropped" : "dead-lettered") (\(rejection.reason.rawValue)): an enqueue request: \(rejection)"
+        )
         let notices = rejection.notices(delivery, worker: name)
-        if delivery.flaws.contains(.oversize) {
+        if isDropped || delivery.flaws.contains(.oversize) {
             _ = await publisher.publish(notices)
-            return consumer.reject([delivery.tag], requeue: false)
+            return isDropped ? consumer.acknowledge([delivery.tag]) : consumer.reject([delivery.tag], requeue: false)
         }
         let message = rejection.deadLetter(delivery, worker: name, frameMax: publisher.frameMax)
         switch await publisher.publish([message] + notices)[0] {

@@ -294,9 +294,9 @@ package struct Enqueuer: Sendable {
             lines[entry.line].message = answer.remark
             lines[entry.line].nextAt = answer.nextAt
             return nil
-        } catch let error as UnknownZone {
+        } catch  where error is UnknownZone || DatabaseFault.isData(error) {
             lines[entry.line].status = .invalid
-            lines[entry.line].message = error.description
+            lines[entry.line].message = "\(error)"
             return nil
         } catch {
             fail([entry], error, &lines)

@@ -86,9 +86,9 @@ struct UnroutableService: Sendable {
         consumer.acknowledge(open.filter { QueueMarker($0) != nil }.map(\.tag))
         open.removeAll { QueueMarker($0) != nil }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
-        var dead: [JobIdentity?] = []
-        for delivery in open {
-            let rejection = Rejection(.unroutable, reason(delivery, types))
+        var (dead, dropped): ([JobIdentity?], [JobIdentity?]) = ([], [])
+        for var delivery in open {
+            var rejection = Rejection(.unroutable, reason(delivery, types))
             if let again = again(delivery, withQueue) {
                 moves.append((again, []))
             } else if let result = try await end(delivery, rejection, types) {
@@ -99,12 +99,17 @@ struct UnroutableService: Sendable {
                         [properties.replyTo.map { result.reply(to: $0, correlationID: properties.correlationID) }]
                             .compactMap(\.self)
                     ))
+            } else if try await rejection.screen(&delivery, by: store.screen) {
+                let notices = rejection.notices(delivery, worker: configuration.name)
+                moves.append((notices[0], Array(notices.dropFirst())))
+                dropped.append(DeadLetter(delivery).identity)
             } else {
                 moves.append((deadLetter(delivery, rejection), rejection.notices(delivery, worker: configuration.name)))
                 dead.append(DeadLetter(delivery).identity)
             }
         }
         try await store.noteDeadLetters(.added, of: dead.compactMap(\.self))
+        try await store.noteDeadLetters(.dropped, of: dropped.compactMap(\.self))
         var (left, moved, notices): ([AMQPDelivery], [AMQPDeliveryTag], [AMQPMessage]) = ([], [], [])
         var refusal: AMQPPublishOutcome?
         for ((delivery, move), outcome) in zip(zip(open, moves), await publisher.publish(moves.map(\.message))) {

@@ -89,10 +89,10 @@ extension FleetStore {
             let name: String = try row.get(1)
             guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
             let payload: String? = try row.get(3)
-            let isErased: Bool = try row.get(6)
+            let repeatsErased: Bool = try row.get(6)
             let isSame =
                 try row.get(2, as: Bool.self)
-                && (isErased || payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
+                && (repeatsErased || payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
             return (
                 index,
                 ExistingJob(

@@ -122,18 +122,8 @@ extension Worker {
     func refuse(_ refusal: RejectedDelivery) async throws -> Publication {
         if let ended = try await end(refusal) { return ended }
         var (delivery, rejection) = (refusal.delivery, refusal.rejection)
-        let letter = DeadLetter(delivery)
-        var isDropped = false
-        // A message that was in its queue during an erasure must not bring the person back.
-        if letter.identity != nil,
-            let verdict = try await store.screen([
-                (letter.type, delivery.subject, String(decoding: delivery.body, as: UTF8.self))
-            ]).first, verdict.namesErased
-        {
-            (delivery.body, isDropped) = (Array((verdict.rest ?? "").utf8), verdict.rest == nil)
-            rejection = Rejection(rejection.reason, "it names an erased person, so the details are left out")
-        }
-        if rejection.reason != .conflict, let job = letter.identity {
+        let isDropped = try await rejection.screen(&delivery, by: store.screen)
+        if rejection.reason != .conflict, let job = DeadLetter(delivery).identity {
             try await store.noteDeadLetters(isDropped ? .dropped : .added, of: [job])
         }
         counters.count { $0.rejected += 1 }

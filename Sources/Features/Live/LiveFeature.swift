@@ -18,8 +18,9 @@ package struct LiveFeature: Feature {
 
     package func forget(_: String, in _: FleetStore) -> [Erasure] {
         let detail = """
-            events that your applications and clients have published, with their topics, and the keys of jobs. The \
-            broker deletes each file of 8 MB when it is full and 24 hours old. To remove all events now, delete the stream
+            events that your applications and clients have published, with their topics; the keys of jobs, and the notes \
+            of those without a subject. The broker deletes each file of 8 MB when it is full and 24 hours old. To remove all events \
+            now, delete the stream
             """
         return [Erasure(LiveStream.name, .expires, detail)]
     }

@@ -46,6 +46,14 @@ package struct PullWorkersFeature: Feature {
 
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [PullDuty(context)] }
 
+    package func forget(_: String, in _: FleetStore) -> [Erasure] {
+        let detail = """
+            a worker's last question and its answer, when it asks again or has been gone for retention.succeeded_hours, at \
+            least a week
+            """
+        return [Erasure(name, .expires, detail)]
+    }
+
     package var faults: [Fault] { [.offersStuck, .sessionWaiting] }
 
     package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {

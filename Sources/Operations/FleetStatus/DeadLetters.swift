@@ -53,3 +53,39 @@ package struct DeadLetters: Sendable {
             .sorted { ($1.members.count, $0.name) < ($0.members.count, $1.name) }
     }
 }
+
+extension DeadLetters {
+    /// Another reader has kept its turn for too long.
+    package struct Busy: Error, CustomStringConvertible {
+        package let description = "somebody else is reading the dead-lettered messages; try again in a moment"
+    }
+
+    private static let lock = "gaia.dead-letters"
+    private static let lease: Duration = .seconds(30)
+
+    /// Runs `body` while no other request reads the messages. The broker hides those that one reader holds from all others, so an
+    /// erasure would miss them. `body` must close its session, and call `renew` if it can take longer than the lease.
+    package static func takeTurn<Value>(
+        _ store: FleetStore, patience: Duration = .seconds(5),
+        _ body: (_ renew: () async throws -> Void) async throws -> Value
+    ) async throws -> Value {
+        let end = ContinuousClock.now + patience
+        while true {
+            // A cancelled request must still learn its token and give the lock back, or others would wait for the lease.
+            let taking = Task { try await store.tryLock(lock, holder: "a reader of dead letters", lease: lease) }
+            if let token = try await taking.value {
+                let result: Result<Value, any Error>
+                do {
+                    result = .success(
+                        try await body {
+                            guard try await store.renewLock(lock, token: token, lease: lease) else { throw Busy() }
+                        })
+                } catch { result = .failure(error) }
+                _ = try await Task { try await store.unlock(lock, token: token) }.value
+                return try result.get()
+            }
+            guard ContinuousClock.now < end else { throw Busy() }
+            try await Task.sleep(for: .milliseconds(100))
+        }
+    }
+}

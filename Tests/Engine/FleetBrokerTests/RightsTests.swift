@@ -58,7 +58,7 @@ struct RightsTests {
         }
     }
 
-    @Test("gaia web can enqueue a job and receive its result")
+    @Test("gaia web can enqueue a job and receive its result, and erase a person from dead letters")
     func http() async throws {
         try await use { guarded in
             try await guarded.importing(guarded.definitions.topology)
@@ -70,6 +70,15 @@ struct RightsTests {
                         "POST", web.url + "/v1/jobs?wait=60",
                         body: #"{"type": "gaia.noop.v1", "key": "k", "payload": {}}"#)
                     #expect((answer.status, answer.json["state"]) == (200, .string("succeeded")), "\(answer)")
+
+                    var letter = Job(type: "gaia.noop.v1", key: "hers", payload: Array("{}".utf8), subject: "zoe")
+                        .message()
+                    letter.exchange = FleetBroker.deadExchange
+                    #expect(try await outcome(of: letter, as: guarded.amqp(.web)) == .confirmed)
+                    try await eventually("the letter") { try await guarded.place.ready(in: "gaia.dead") == 1 }
+                    let erasure = try await http.send("POST", web.url + "/v1/forget", body: #"{"person": "zoe"}"#)
+                    let dead = erasure.json["stores"]?.array?.first { $0["store"] == .string("gaia.dead") }
+                    #expect(erasure.status == 200 && dead?["count"]?.int == 1, "\(erasure)")
                 }
             }
         }
@@ -123,7 +132,7 @@ struct RightsTests {
         .web: (
             [
                 .declare("gaia.jobs.more"), .declare("gaia.reply.other"), .delete("gaia.jobs.session"),
-                .deleteExchange("gaia.jobs"), .get("gaia.dead"), .get("gaia.enqueue"),
+                .deleteExchange("gaia.jobs"), .delete("gaia.dead"), .get("gaia.enqueue"),
             ], ["gaia.enqueue", "gaia.unroutable"]
         ),
         .producer: (

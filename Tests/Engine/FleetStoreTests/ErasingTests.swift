@@ -67,7 +67,10 @@ struct ErasingTests {
                 ScheduleRequest(job: Self.request(key, for: subject, "{}").job, payload: "{}", delay: .seconds(3_600))
             }
             #expect(try await ledger.store.schedule(delayed) == [.scheduled, .scheduled])
+            try await ledger.pool.script("select gaia.cancel('test', 'held', 'zoe has left')")
             _ = try await ledger.store.hold([Self.request("held", for: "zoe")])
+            let reasons = PostgresStatement(name: "reasons", sql: "select from gaia.cancellation where reason ~ 'zoe'")
+            #expect(try await ledger.pool.execute(reasons).isEmpty)
             try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'sql', '1 day', subject => 'zoe')")
             for key in ["delayed", "held", "sql"] {
                 #expect(try await ledger.record(key).state == "cancelled")
@@ -89,11 +92,44 @@ struct ErasingTests {
 
             #expect(try await Self.erase("177", ledger) == 1)
             for key in ["stored", "late"] {
-                #expect(try await ledger.claim(Self.request(key, for: nil, batch), by: owner).word == "claimed")
+                let claim = try #require(
+                    try await ledger.claim(Self.request(key, for: nil, batch), by: owner).ownership)
                 #expect(try await ledger.record(key).payload == rest)
+                // The handler has got the payload of the message.
+                let failure = JobFailure(.permanent, code: "no", message: "secret")
+                _ = try await ledger.complete(
+                    key, claim, key == "late" ? .discard(failure) : .succeed(output: #""secret""#))
+                let record = try await ledger.record(key)
+                #expect(!"\(record)".contains("secret"), "\(record)")
+            }
+            let others = [batch, rest, #"{"all":[{"id":177},{"id":"17","note":"new"}]}"#].map {
+                ScheduleRequest(job: Self.request("stored", for: nil, $0).job, payload: $0, delay: .seconds(1))
+            }
+            for (request, answer) in zip(
+                others, [ScheduleAnswer.duplicate(.succeeded), .duplicate(.succeeded), .conflict])
+            {
+                #expect(try await ledger.store.schedule([request]) == [answer], "\(request.payload)")
             }
             #expect(try await Self.erase("17", ledger) == 2)
             #expect(try await ledger.record("late").state == "cancelled")
+        }
+    }
+
+    @Test("A schedule for an erased person is refused, and a shared one loses that person")
+    func schedules() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'id', list => 'all')")
+            #expect(try await Self.erase("zoe", ledger) == 0)
+            let shared = CronSchedule(
+                name: "all", expression: try CronExpression("@yearly"), type: "test.do.v1",
+                payload: #"{"all":[{"id":"zoe"},{"id":"ben"}]}"#)
+            try await ledger.store.put(shared)
+            var changed = shared
+            changed.job.subject = "zoe"
+            let hers = changed
+            let error = await #expect(throws: PostgresError.self) { _ = try await ledger.store.put(hers) }
+            #expect(error?.message.contains("--lift") == true)
+            #expect(try await ledger.store.schedules().map(\.payload) == [#"{"all":[{"id":"ben"}]}"#])
         }
     }
 

@@ -214,27 +214,6 @@ struct DashboardTests {
         try await visitor.sees("draining")
     }
 
-    @Test("With the broker user gaia-web, the page counts dead-lettered messages and names the command that reads them")
-    func restricted() async throws {
-        try await TestFleet.use(workers: 0) { fleet in
-            try await fleet.place.withBroker { try await $0.declare(FleetBroker.topology(subsystems: ["session"])) }
-            try await fleet.publish([
-                AMQPMessage(exchange: "", routingKey: FleetBroker.deadQueue, properties: AMQPProperties(), body: [])
-            ])
-            try await RestrictedUsers.use(fleet.place, subsystems: ["session"]) { users in
-                try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                    let url = try await HTTPFleet.serve(programs, "web", ["GAIA_AMQP_URL": users.url(.web)]).url
-                    try await HTTPClient.use { http in
-                        let owner = try await FormClient(http: http, site: url).signedIn(HTTPFleet.token)
-                        try await eventually("the count") {
-                            try await owner.get("/messages").text.contains("The broker has 1, but")
-                        }
-                    }
-                }
-            }
-        }
-    }
-
     @Test("The page keeps its data and says what is away: the broker, the database, or gaia web")
     func outages() async throws {
         try await TestFleet.use(definitions: [Self.definition()]) { fleet in

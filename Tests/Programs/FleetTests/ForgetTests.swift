@@ -65,13 +65,14 @@ struct ForgetTests {
                 $0.results.count { $0.key == "running" } >= 2
             }
             #expect(recorder.runs.map(\.context.key).sorted() == ["done", "failed", "other", "running"])
-            try await eventually("the others to be back") {
-                try await fleet.place.ready(in: "gaia.dead") == deadCount - 1
+            try await sendUnknownJobs(fleet)
+            try await eventually("the others to be back, and the rest of the request") {
+                try await fleet.place.ready(in: "gaia.dead") == deadCount
             }
             try await repeatOverHTTP(web)
 
             try await checkDatabase(fleet)
-            let dead = try await fleet.dead(deadCount - 1)
+            let dead = try await fleet.dead(deadCount)
             for letter in dead {
                 let text = "\(letter.properties) \(String(decoding: letter.body, as: UTF8.self))"
                 #expect(Self.traces(in: text) == [] && text.contains("Benedikt"), "\(text)")
@@ -158,6 +159,20 @@ struct ForgetTests {
         for (user, principal) in [(Self.person, "token:tutor:00000000"), ("diary", "user:\(Self.person)")] {
             _ = try await gaia(["memory", "add", user, Self.name, "--principal", principal], fleet.place.environment)
         }
+    }
+
+    /// The dispatcher dead-letters these: a job of hers, and a request with jobs of both.
+    private func sendUnknownJobs(_ fleet: TestFleet) async throws {
+        let jobs = [(Self.person, Self.name), ("ben", "Benedikt")].map { id, name in
+            #"{"type": "nowhere.do.v1", "key": "k\#(id.count)", "payload": {"text": "\#(name)"}, "subject": "\#(id)"}"#
+        }
+        let request = Array(#"{"jobs": [\#(jobs.joined(separator: ","))]}"#.utf8)
+        let hers = Job(
+            type: "nowhere.do.v1", key: "lost", payload: Array("{}".utf8), replyTo: "reply", subject: Self.person)
+        try await fleet.publish([
+            AMQPMessage(exchange: FleetBroker.enqueueExchange, routingKey: "", body: request), hers.message(),
+        ])
+        #expect(try await fleet.mailbox.reply("lost").outcome == "rejected")
     }
 
     // MARK: Checks

@@ -176,7 +176,7 @@ select w.position, j.state, j.type = w.type as same_type,
     j.state = 'discarded' and j.claimed_at is null as is_free,
     -- False if somebody changed the payload by hand.
     coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound,
-    j.erased and not (j.state = 'discarded' and j.claimed_at is null) as is_erased
+    case when j.erased then gaia.repeats_erased(j.type, j.payload, w.payload) else false end as repeats_erased
 from gaia.job j
 join unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as w (subsystem, key, type, payload, position)
   on j.subsystem = w.subsystem and j.key = w.key;

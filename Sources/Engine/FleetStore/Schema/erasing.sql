@@ -77,6 +77,55 @@ begin
         from json_each(gaia.readable_json(payload)) with ordinality as m (key, value, n));
 end $$;
 
+-- Whether a payload repeats that of an erased job. Apart from erased people, both must be the same. If nothing is left of the job,
+-- nothing can be compared, and any payload is a repeat. It runs with the owner's rights, for every role that can enqueue.
+create or replace function gaia.repeats_erased(the_type text, stored text, given text) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    if stored = '{}' then
+        return true;
+    end if;
+    stored := gaia.without_erased(the_type, null, stored);
+    given := gaia.without_erased(the_type, null, given);
+    return stored is null or coalesce(gaia.readable_json(stored)::jsonb = gaia.readable_json(given)::jsonb, false);
+exception when data_exception or program_limit_exceeded then
+    -- jsonb cannot store every number.
+    return coalesce(stored = given, false);
+end $$;
+
+create or replace function gaia.without_messages(errors jsonb) returns jsonb
+language sql immutable as $$
+    select coalesce(jsonb_agg(e || '{"message": "(erased)"}' order by n), '[]')
+    from jsonb_array_elements(errors) with ordinality as error (e, n)
+$$;
+
+-- A job that goes on for others can still run with its old payload, because the handler gets that of the message. So the ledger keeps
+-- no text that its attempts write.
+create or replace function gaia.screen_attempt() returns trigger
+language plpgsql as $$
+begin
+    new.output := case when new.output is not null then 'null' end;
+    new.progress := new.progress - 'note';
+    new.errors := gaia.without_messages(new.errors);
+    return new;
+end $$;
+create or replace trigger job_attempt before update of output, progress on gaia.job
+for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
+
+-- A schedule loses the entries of erased people, and is refused if it is for nobody else.
+create or replace function gaia.screen_schedule() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    new.payload := gaia.without_erased(new.type, new.subject, new.payload);
+    if new.payload is null then
+        raise exception 'the schedule is for an erased person; to accept their data again: gaia forget ID --lift'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    return new;
+end $$;
+create or replace trigger cron_people before insert or update of type, subject, payload on gaia.cron
+for each row execute function gaia.screen_schedule();
+
 -- Notes whom a job declares, and removes those who are erased. A job that is for others too goes on without them. Any other is
 -- cancelled unless it has succeeded, so that nobody can replay it. It runs with the owner's rights, for every role that can enqueue.
 create or replace function gaia.screen_job() returns trigger
@@ -97,9 +146,11 @@ begin
         new.payload_hash := case when rest is null or new.payload_hash is not null then sha256(convert_to(new.payload, 'UTF8')) end;
         new.output := case when new.output is not null then 'null' end;
         new.progress := null;
-        new.errors := (
-            select coalesce(jsonb_agg(e || '{"message": "(erased)"}' order by n), '[]')
-            from jsonb_array_elements(new.errors) with ordinality as error (e, n));
+        new.errors := gaia.without_messages(new.errors);
+        -- A request to cancel a job can come before the job.
+        if tg_op = 'INSERT' then
+            update gaia.cancellation set reason = '(erased)' where subsystem = new.subsystem and key = new.key;
+        end if;
         if rest is null then
             new.subject := null;
             new.producer := null;
@@ -190,5 +241,5 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
-revoke execute on function gaia.erased_among, gaia.without_erased, gaia.screen_job, gaia.watch_people, gaia.declare_people,
-    gaia.erase_jobs from public;
+revoke execute on function gaia.erased_among, gaia.without_erased, gaia.screen_attempt, gaia.screen_schedule, gaia.screen_job,
+    gaia.watch_people, gaia.declare_people, gaia.erase_jobs from public;

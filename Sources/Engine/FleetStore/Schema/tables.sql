@@ -125,7 +125,7 @@ create table gaia.job (
 
     -- Hashes of the people that the payload declares: see erasing.sql.
     people bigint[],
-    -- A person was erased from the job. Its payload has changed, so any payload with its type and key counts as a repeat.
+    -- A person was erased from the job. Its payload has changed, so gaia.repeats_erased decides what a repeat is.
     erased boolean not null default false,
 
     primary key (subsystem, key),

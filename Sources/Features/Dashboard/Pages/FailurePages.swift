@@ -165,13 +165,16 @@ extension DashboardPages {
 
     /// It does not refresh: while it reads the messages, `gaia dead` cannot see them.
     func messagesPage() async throws -> WebPage {
-        guard !dashboard.isReadingMessages.exchange(true, ordering: .relaxed) else {
-            throw PageError("Somebody else is reading the messages. Try again in a moment.", status: 503)
-        }
+        let busy = PageError("Somebody else is reading the messages. Try again in a moment.", status: 503)
+        guard !dashboard.isReadingMessages.exchange(true, ordering: .relaxed) else { throw busy }
         defer { dashboard.isReadingMessages.store(false, ordering: .relaxed) }
         let content: HTML
         do {
-            content = try await AMQPSession.withConnection(dashboard.setup.http.amqp) { try await messages($0) }
+            content = try await DeadLetters.takeTurn(store) { _ in
+                try await AMQPSession.withConnection(dashboard.setup.http.amqp) { try await messages($0) }
+            }
+        } catch is DeadLetters.Busy {
+            throw busy
         } catch let error as AMQPError {
             throw PageError("The broker did not answer. Try again soon. \(error)", status: 503)
         }
@@ -180,20 +183,7 @@ extension DashboardPages {
     }
 
     private func messages(_ broker: AMQPSession) async throws -> HTML {
-        var count = 0
-        for queue in DeadLetters.queues { count += try await broker.queueStatus(queue)?.messages ?? 0 }
-        let found: DeadLetters
-        do {
-            found = try await DeadLetters(broker, store, atMost: Self.messagesMax, bytesMax: Self.messageBytesMax)
-        } catch let error as AMQPError {
-            guard case .channelClosed(code: 403, _) = error.kind else { throw error }
-            return .notice(
-                .note,
-                """
-                The broker has \(count), but the user of <code>gaia web</code> cannot read them. Run <code>gaia dead list</code> as
-                <code>gaia-operator</code>.
-                """)
-        }
+        let found = try await DeadLetters(broker, store, atMost: Self.messagesMax, bytesMax: Self.messageBytesMax)
         let table = HTML.table(
             ["Group", "Cause", "Type", "First message", "#Messages"], found.groups, empty: "There are none."
         ) { group in

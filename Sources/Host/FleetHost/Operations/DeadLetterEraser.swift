@@ -17,6 +17,10 @@ struct DeadLetterEraser {
     private static let batchMax = 32
 
     func erase(in queue: String) async throws -> [Erasure] {
+        try await DeadLetters.takeTurn(store, patience: .seconds(30)) { renew in try await erase(in: queue, renew) }
+    }
+
+    private func erase(in queue: String, _ renew: () async throws -> Void) async throws -> [Erasure] {
         try await AMQPSession.withConnection(amqp) { broker in
             // Later messages are left out, or a queue that keeps growing would never end.
             var unread = Int(try await broker.queueStatus(queue)?.messages ?? 0)
@@ -27,12 +31,14 @@ struct DeadLetterEraser {
                     letters.append(DeadLetter(delivery))
                 }
                 unread = letters.isEmpty ? 0 : unread - letters.count
+                try await renew()
                 let counts = try await erase(letters, broker)
                 (removed, kept) = (removed + counts.removed, kept + counts.kept)
             }
             // An acknowledgement has no answer. This answer shows that the broker has handled those before it.
             _ = try await broker.queueStatus(queue)
-            let advice = "messages that are for others too (\(kept)); use 'gaia dead' to replay or drop them"
+            let advice =
+                "messages for others too whose copy the broker refused (\(kept)); make room with 'gaia dead drop'"
             return [Erasure(queue, .removed, "messages, or the person's entries in them", count: removed)]
                 + (kept > 0 ? [Erasure(queue, .stays, advice)] : [])
         }
@@ -43,13 +49,13 @@ struct DeadLetterEraser {
         var verdicts = try await store.screen(Array(jobs.joined()))[...]
         var (removed, kept) = (0, 0)
         for (letter, jobs) in zip(letters, jobs) {
-            let own = verdicts.prefix(jobs.count)
+            let own = Array(verdicts.prefix(jobs.count))
             verdicts.removeFirst(jobs.count)
-            guard own.contains(where: \.namesErased) else { continue }
-            if own.allSatisfy({ $0.namesErased && $0.rest == nil }) {
+            guard let body = letter.body(after: own) else { continue }
+            if body.isEmpty {
                 try await store.noteDeadLetters(.dropped, of: letter.identity.map { [$0] } ?? [])
             } else {
-                guard let copy = own.first?.rest.flatMap(letter.copy), try await publish(copy) else {
+                guard let copy = letter.copy(body: body), try await publish(copy) else {
                     kept += 1
                     continue
                 }
@@ -73,26 +79,10 @@ struct DeadLetterEraser {
 }
 
 extension DeadLetter {
-    /// The jobs of a request to the dispatcher. Nil if it is the message of a job.
-    private var requested: [JSONValue]? {
-        guard queue == FleetBroker.enqueueQueue || delivery.exchange == FleetBroker.enqueueExchange else { return nil }
-        // A body that is not JSON declares nobody.
-        return (try? JSONValue(delivery.body)).map { $0["jobs"]?.array ?? [$0] } ?? []
-    }
-
-    fileprivate var jobs: [(type: String, subject: String?, payload: String)] {
-        if let requested {
-            return requested.map { ($0["type"]?.string ?? "", $0["subject"]?.string, $0["payload"]?.text() ?? "{}") }
-        }
-        var subject: String?
-        if case .string(let text)? = delivery.properties.headers[JobHeader.subject] { subject = text }
-        return [(type, subject, String(decoding: delivery.body, as: UTF8.self))]
-    }
-
-    /// This dead letter with another payload, and without the explanation, which can quote the old one.
-    fileprivate func copy(payload: String) -> AMQPMessage? {
-        guard requested == nil, var copy = original else { return nil }
-        (copy.exchange, copy.body) = (FleetBroker.deadExchange, Array(payload.utf8))
+    /// This dead letter with another body, and without the explanation, which can quote the old one.
+    fileprivate func copy(body: [UInt8]) -> AMQPMessage? {
+        guard var copy = original else { return nil }
+        (copy.exchange, copy.body) = (FleetBroker.deadExchange, body)
         copy.properties.headers[JobHeader.reason] = .string(reason)
         copy.properties.headers[JobHeader.error] = .string("(erased)")
         copy.properties.headers[JobHeader.queue] = queue.map { .string($0) }

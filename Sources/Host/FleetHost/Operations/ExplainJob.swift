@@ -81,10 +81,22 @@ private struct JobFinder {
 
     // MARK: Outside the ledger
 
+    /// With its own session, so that the messages return at once.
+    private func readDeadLetters() async throws -> DeadLetters {
+        try await AMQPSession.withConnection(try context.amqp()) {
+            try await DeadLetters($0, context.store, atMost: Self.messagesMax, bytesMax: messageBytesMax)
+        }
+    }
+
     private func deadLetters() async throws -> ExplainJob.Answer {
         let found: DeadLetters
         do {
-            found = try await DeadLetters(broker, context.store, atMost: Self.messagesMax, bytesMax: messageBytesMax)
+            // A command's role may be unable to write, and so to take a turn.
+            found =
+                try await context.caller == nil
+                ? readDeadLetters() : DeadLetters.takeTurn(context.store) { _ in try await readDeadLetters() }
+        } catch let busy as DeadLetters.Busy {
+            return ExplainJob.Answer(notes: ["\(busy)"])
         } catch let error as AMQPError {
             // A user without the right to read these queues still gets the rest.
             guard let role = RequiredRole.text(for: error) else { throw error }

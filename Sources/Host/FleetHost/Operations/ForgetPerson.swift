@@ -41,10 +41,10 @@ package struct ForgetPerson: FleetOperation {
             stores.append(Erasure("ledger", .stays, detail))
         }
         // One store that fails must not keep the person in the others.
-        func erase(_ name: String, advice: String = "", _ body: () async throws -> [Erasure]) async throws {
+        func erase(_ name: String, _ body: () async throws -> [Erasure]) async throws {
             do { stores += try await body() } catch {
                 try Task.checkCancellation()
-                stores.append(Erasure(name, .stays, "what it may have\(advice): \(ProcessFailure(error))"))
+                stores.append(Erasure(name, .stays, "what it may have: \(ProcessFailure(error))"))
             }
         }
         try await erase("ledger") { try await eraseLedger(store) }
@@ -61,7 +61,7 @@ package struct ForgetPerson: FleetOperation {
             }
         }
         for queue in DeadLetters.queues {
-            try await erase(queue, advice: " (only the broker user gaia-operator can read it)") {
+            try await erase(queue) {
                 try await DeadLetterEraser(amqp: context.amqp(), store: store, logger: context.settings.logger)
                     .erase(in: queue)
             }
@@ -84,15 +84,23 @@ package struct ForgetPerson: FleetOperation {
     private static let leftovers = [
         Erasure(
             "queues", .expires,
-            "jobs that still wait in the broker, when a worker gets them. If the broker itself dead-letters one, repeat this"
+            "jobs that still wait in the broker, when a worker gets them, so not while their subsystem is paused or has no worker"
+        ),
+        Erasure(
+            "queues", .unreachable,
+            "dead letters that a command was reading meanwhile, or that the broker adds by itself later; then repeat this"
         ),
         Erasure(
             "ledger", .expires,
             "the keys, reply queues and correlation ids of erased jobs, after retention.succeeded_hours"),
         Erasure("ledger", .unreachable, "the SHA-256 of the id, by which new jobs of the person are cancelled"),
-        Erasure("ledger", .unreachable, "jobs that do not declare the person, and ids in names that you chose"),
+        Erasure(
+            "ledger", .unreachable,
+            "jobs that do not declare the person or are unreadable, and ids in names that you chose"),
         Erasure("logs", .unreachable, "keys and paths that you chose, and why messages were rejected; also in traces"),
-        Erasure("servers", .unreachable, "backups, PostgreSQL's WAL and dead rows, and RabbitMQ's files"),
+        Erasure(
+            "servers", .unreachable,
+            "PostgreSQL's WAL and dead rows, RabbitMQ's files, and backups; repeat this after a restore"),
         Erasure("outside", .unreachable, "results that were published, and what handlers have sent or written"),
     ]
 
