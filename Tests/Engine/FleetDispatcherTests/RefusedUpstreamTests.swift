@@ -57,9 +57,16 @@ struct RefusedUpstreamTests {
         }
     }
 
+    /// Unlike ``Work``, it has a schema, so its payloads are checked before they are enqueued.
+    private struct Typed: JobParameters {
+        static let type: JobType = "test.typed.v1"
+        static let schema = JSONSchema.inferred(from: Work.self)
+    }
+
     @Test("They are refused for every reason and in any order, and the other jobs run", arguments: Entrance.allCases)
     func reasons(_ entrance: Entrance) async throws {
-        try await HTTPFleet.use(definitions: [Work.definition(Recorder()) { work, _ in work.text }]) { web in
+        let typed = JobDefinition(Typed.self) { (_: Typed, _: JobContext) async throws -> Void in }
+        try await HTTPFleet.use(definitions: [Work.definition(Recorder()), typed]) { web in
             let fleet = web.fleet
             for key in ["charge", "same", "late"] {
                 try await fleet.enqueue(Work("a"), key: key)
@@ -70,7 +77,7 @@ struct RefusedUpstreamTests {
                 ("late", [Self.job("late", after: "same")], ["conflict"]),
                 ("twice", [workJSON("twice", "a"), workJSON("twice", "b")], ["accepted", "conflict"]),
                 ("unknown", [#"{"type": "test.nothing.v1", "key": "unknown", "payload": {}}"#], ["invalid"]),
-                ("unfit", [#"{"type": "test.work.v1", "key": "unfit", "payload": {"text": 5}}"#], ["invalid"]),
+                ("unfit", [#"{"type": "test.typed.v1", "key": "unfit", "payload": {"text": 5}}"#], ["invalid"]),
                 ("misspelt", [workJSON("misspelt", "a", #", "delay": 5"#)], ["invalid"]),
                 ("untyped", [#"{"key": "untyped", "payload": {}}"#], ["invalid"]),
                 ("cycle", [Self.job("cycle", after: "cycle")], ["invalid"]),
