@@ -117,6 +117,8 @@ http:
   connections: 4000
   # The maximum number of requests that wait, such as for a result or a job. One token can have half of them.
   waits: 2000
+  # The maximum number of unfinished jobs and schedules of one token. A user can have a tenth.
+  unfinished_jobs: 100000
   # The longest time that a request can wait for a job.
   wait_ms: 60000
   # The largest request body. It must be larger than limits.payload_bytes, or the largest jobs are rejected.

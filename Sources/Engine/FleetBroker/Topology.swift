@@ -17,7 +17,9 @@ extension FleetBroker {
         ]
         topology.queues = [
             AMQPQueue(name: deadQueue, arguments: quorumWithHighLimit),
-            AMQPQueue(name: unroutableQueue, arguments: quorumWithHighLimit),
+            AMQPQueue(
+                name: unroutableQueue, arguments: quorumWithHighLimit.merging(quorumWithDeadLetters) { high, _ in high }
+            ),
             AMQPQueue(name: enqueueQueue, arguments: quorumWithDeadLetters),
         ]
         topology.bindings = [

@@ -117,6 +117,10 @@ struct UnroutableService: Sendable {
             case .confirmed:
                 moved.append(delivery.tag)
                 notices += move.notices
+            // Waiting for room would hold up the other jobs. The broker moves the message when gaia.dead has room.
+            case .refused where move.message.exchange == FleetBroker.deadExchange:
+                consumer.reject([delivery.tag], requeue: false)
+                notices += move.notices
             // It stays in its queue.
             case .unsendable(let reason): logger.error("a job that matches no queue cannot be moved: \(reason)")
             default:

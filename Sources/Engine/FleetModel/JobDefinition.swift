@@ -27,7 +27,8 @@ public protocol JobParameters: Codable, Sendable {
     /// decoded.
     static var type: JobType { get }
     /// Describes the payload to producers in other languages; `gaia types --json` prints it. The default allows any object.
-    /// ``JSONSchema/inferred(from:)`` derives a schema from a Swift type.
+    /// ``JSONSchema/inferred(from:)`` derives a schema from a Swift type. `gaia web`, dispatchers and commands refuse a payload that
+    /// does not fit it, so it must allow all that your `init(from:)` accepts.
     static var schema: JSONSchema { get }
     /// Describes the handler's output, so that `gaia types check` can find changes that break its consumers. The default allows
     /// any value. Outputs are not checked against it.

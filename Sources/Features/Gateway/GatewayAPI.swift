@@ -135,6 +135,7 @@ extension GatewayAPI {
                 job: Job(type: type, key: job.identity.key, payload: Array(payload.utf8), subject: subject),
                 payload: payload, delay: nil),
             from: call.caller, isGranted: true)
+        try jobs.requireRoom(call)
         /// The ledger does not know a job that is only in a queue, so its Location would give 404. A delay stores it there.
         func stored() async throws -> JobRecord? {
             let delayed = JobDocument(job: document.job, payload: payload, delay: .milliseconds(1))

@@ -94,6 +94,7 @@ package final class JobAPI: WebPart {
     // MARK: Enqueue
 
     private func enqueue(_ call: HTTPCall) async throws -> Response {
+        try requireRoom(call)
         let text: String
         do { text = try RawJSON(call.body).text } catch {
             throw Problem.badRequest(error.description)
@@ -114,11 +115,26 @@ package final class JobAPI: WebPart {
         return try await enqueueAndWait(document, limit, call)
     }
 
-    /// Enqueues a job that was admitted.
+    package func requireRoom(_ call: HTTPCall) throws { try context.unfinished.requireRoom(for: call.caller) }
+
+    /// Enqueues a job that was admitted, after ``requireRoom(_:)``.
     package func one(_ document: JobDocument, _ call: HTTPCall, newTo queue: String?) async -> EnqueueResult {
-        await context.enqueuer.enqueue(
-            [.success(document)], producer: Self.producer, traceparent: call.traceparent,
-            repeats: .answered(newTo: queue))[0]
+        await enqueue([.success(document)], call, newTo: queue)[0]
+    }
+
+    private func enqueue(_ jobs: [Result<JobDocument, InvalidJobDocument>], _ call: HTTPCall, newTo queue: String?)
+        async -> [EnqueueResult]
+    {
+        let lines = await context.enqueuer.enqueue(
+            jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered(newTo: queue))
+        for case (.success(let document), let line) in zip(jobs, lines) {
+            // A repeat with `reply_to` is published again.
+            let isPublishedAgain = line.status == .duplicate && document.isImmediate && document.job.replyTo != nil
+            if line.status == .queued || line.status == .scheduled || isPublishedAgain {
+                context.unfinished.add(document, for: call.caller)
+            }
+        }
+        return lines
     }
 
     /// Jobs are the traffic of applications, but a schedule is a change to the fleet.
@@ -146,8 +162,7 @@ package final class JobAPI: WebPart {
                 return .failure(call.caller.user == nil ? error : error.withKey(call.caller.ownKey))
             }
         }
-        let lines = await context.enqueuer.enqueue(
-            admitted, producer: Self.producer, traceparent: call.traceparent, repeats: .answered())
+        let lines = await enqueue(admitted, call, newTo: nil)
         // `try?`: invalid jobs are in the answer.
         try await recordSchedules(admitted.map { try? $0.get() }, lines, call)
         let jobs = "[" + lines.map(\.document).joined(separator: ",") + "]"

@@ -12,6 +12,8 @@ import NIOHTTPTypes
 /// - the request asks for another protocol, such as `Upgrade: h2c`. NIO parses nothing after it, but keeps all further bytes.
 ///
 /// Only the output is closed then, because a client that still sends would lose the response. The idle timeout closes the rest.
+///
+/// It also stops reading a body until the server wants it, which is after the token was checked: see `Channel.acceptBody()`.
 final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
     typealias InboundIn = HTTPRequestPart
     typealias InboundOut = HTTPRequestPart
@@ -32,7 +34,14 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
     private var piecesLeft = 0
     /// The bytes of the response that are still in this process. Nil for a stream, which must bound itself.
     private var unsent: Int?
+    /// The bytes of the body that have arrived before the server wants it. Nil from then on.
+    private var early: Int?
+    private var isReadHeld = false
+    /// The input from the first charged byte on. Here it is freed with the connection; further on it would last as long as the request.
+    private var backlog: [(ChannelHandlerContext) -> Void] = []
 
+    /// Reading stops after the first number. Beyond the second, the bytes are charged like those of an unread response.
+    private static let earlyBytes = (read: 4 << 10, free: 24 << 10)
     private static let piecesMin = 4_096
     private static let bytesPerPiece = 64
     /// The kernel would take megabytes for a client that does not read.
@@ -50,7 +59,7 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
         switch unwrapInboundIn(data) {
         case .head(let head):
             guard phase == .idle else { return endInput(context) }
-            (phase, piecesLeft) = (.reading, Self.piecesMin)
+            (phase, piecesLeft, early) = (.reading, Self.piecesMin, 0)
             isLast =
                 head.headerFields.contains(.upgrade) || head.method == .connect
                 || head.headerFields[.connection] == "close"
@@ -60,12 +69,45 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
                 endInput(context)
                 return context.close(promise: nil)
             }
+            early? += piece.readableBytes
+            if chargedBytes > 0 { connection?.note(isBusy: true, unsent: chargedBytes) }
         case .end:
             phase = .answering
-            connection?.note(isBusy: true)
+            connection?.note(isBusy: true, unsent: chargedBytes)
             if isLast { endInput(context) }
         }
-        context.fireChannelRead(data)
+        pass(context) { $0.fireChannelRead(data) }
+    }
+
+    func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
+        pass(context) { $0.fireUserInboundEventTriggered(event) }
+    }
+
+    func channelInactive(context: ChannelHandlerContext) {
+        backlog = []
+        context.fireChannelInactive()
+    }
+
+    private func pass(_ context: ChannelHandlerContext, _ input: @escaping (ChannelHandlerContext) -> Void) {
+        if chargedBytes > 0 { backlog.append(input) } else { input(context) }
+    }
+
+    private var chargedBytes: Int { early.map { $0 > Self.earlyBytes.free ? $0 : 0 } ?? 0 }
+
+    func read(context: ChannelHandlerContext) {
+        isReadHeld = phase == .reading && !isDiscarding && early ?? 0 > Self.earlyBytes.read
+        if !isReadHeld { context.read() }
+    }
+
+    fileprivate func acceptBody(_ context: ChannelHandlerContext) {
+        let inputs = backlog
+        (early, backlog) = (nil, [])
+        if !inputs.isEmpty {
+            if phase != .idle, unsent == nil { connection?.note(isBusy: true) }
+            for input in inputs { input(context) }
+            context.fireChannelReadComplete()
+        }
+        if isReadHeld { context.channel.read() }
     }
 
     func channelReadComplete(context: ChannelHandlerContext) {
@@ -75,7 +117,7 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
         // Nonsense after a complete request must not take its response away. NIO closes a broken socket by itself.
-        if !isDiscarding, phase != .answering { context.fireErrorCaught(error) }
+        if !isDiscarding, phase != .answering { pass(context) { $0.fireErrorCaught(error) } }
         endInput(context)
     }
 
@@ -83,6 +125,8 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
         switch unwrapOutboundIn(data) {
         case .head(var head):
             if phase == .reading { endInput(context) }
+            // Hummingbird must see the end of the input.
+            if backlog.isEmpty { early = nil } else { context.channel.acceptBody() }
             if isLast { head.headerFields[.connection] = "close" }
             unsent = head.headerFields.contains(.contentLength) ? 0 : nil
             context.write(wrapOutboundOut(.head(head)), promise: promise)
@@ -124,6 +168,17 @@ final class OneRequestAtATime: ChannelDuplexHandler, RemovableChannelHandler {
 }
 
 extension Channel {
+    /// Call it before you read the body of a request, and charge its bytes. Until then only its first kilobytes arrive.
+    package func acceptBody() {
+        eventLoop.execute {
+            // `try?`: a closed channel has no handlers.
+            guard let context = try? self.pipeline.syncOperations.context(handlerType: OneRequestAtATime.self) else {
+                return
+            }
+            (context.handler as? OneRequestAtATime)?.acceptBody(context)
+        }
+    }
+
     /// Drops all bytes that arrive from now on. The end of the input is still noticed.
     package func discardInput() {
         // It fails only if the channel is closed.

@@ -70,6 +70,7 @@ package struct HTTPSettings: SettingGroup {
     package var waitsMax = 2_000
     package var waitMax: Duration = .seconds(60)
     package var bodyBytesMax = 4 << 20
+    package var unfinishedJobsMax = 100_000
 
     package init() {}
 
@@ -91,6 +92,9 @@ package struct HTTPSettings: SettingGroup {
         .number(
             "http.waits", \.waitsMax, 1...100_000,
             "The maximum number of requests that wait, such as for a result or a job. One token can have half of them."),
+        .number(
+            "http.unfinished_jobs", \.unfinishedJobsMax, 1...100_000_000,
+            "The maximum number of unfinished jobs and schedules of one token. A user can have a tenth."),
         .duration("http.wait_ms", \.waitMax, 1...60_000, "The longest time that a request can wait for a job."),
         .number(
             "http.body_bytes", \.bodyBytesMax, 1_024...268_435_456,

@@ -71,7 +71,9 @@ package final class HTTPService: Service {
             reservedStore: reservedStore, authenticator: authenticator, publisher: publisher,
             enqueuer: Enqueuer(
                 store: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
-                check: configuration.jobCheck, patience: configuration.backendTimeout), metrics: metrics, logger: logger
+                check: configuration.jobCheck, patience: configuration.backendTimeout),
+            unfinished: UnfinishedJobs(store: store, perToken: configuration.unfinishedJobsMax, logger: logger),
+            metrics: metrics, logger: logger
         )
         for make in parts { if let part = try make(context) { context.parts.append(part) } }
         self.context = context
@@ -162,6 +164,10 @@ package final class HTTPService: Service {
             }
             group.addTask {
                 await self.context.authenticator.run()
+                return .other
+            }
+            group.addTask {
+                await self.context.unfinished.run()
                 return .other
             }
             group.addTask {

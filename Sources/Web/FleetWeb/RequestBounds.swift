@@ -58,6 +58,7 @@ final class RequestBounds: Sendable {
         let tooLarge = Problem.tooLarge("a request can have at most \(limit.bytes) bytes\(limit.advice)")
         let declared = request.headers[.contentLength].flatMap { Int($0) }
         guard declared ?? 0 <= limit.bytes else { throw tooLarge }
+        channel.acceptBody()
         let bytes = try await withThrowingTaskGroup(of: [UInt8]?.self) { group in
             group.addTask {
                 var bytes: [UInt8] = []

@@ -61,9 +61,9 @@ package final class Share: Sendable {
             guard used <= total else {
                 throw .unavailable("there are too many \(what): at most \(total) (\(setting)); try again later")
             }
-            // A few clients at their bounds would leave nothing. So the last eighth is for those who have little.
-            let isScarce = used > max(total - total / 8, bound)
-            let allowed = isScarce ? min(bound, max(1, bound / 16)) : bound
+            // A few clients at their bounds would leave nothing. So the less is left, the less each can have.
+            let divisor = used <= max(total - total / 8, bound) ? 1 : used <= total - total / 32 ? 16 : 1_024
+            let allowed = min(bound, max(1, bound / divisor))
             guard held <= allowed else {
                 let who = principal == nil ? "clients without a token" : "this token"
                 throw .tooMany(

@@ -70,6 +70,7 @@ package struct WebContext: Sendable {
     package let authenticator: Authenticator
     package let publisher: AMQPPublisher
     package let enqueuer: Enqueuer
+    package let unfinished: UnfinishedJobs
     package let metrics: any MetricsFactory
     package let logger: Logger
     var parts: [any WebPart] = []

@@ -400,11 +400,10 @@ struct TopologyTests {
                     "x-dead-letter-strategy": .string("at-least-once"), "x-overflow": .string("reject-publish"),
                 ])
         }
-        for name in ["gaia.dead", "gaia.unroutable"] {
-            #expect(
-                try queue(name).arguments
-                    == ["x-queue-type": .string("quorum"), "x-delivery-limit": .int(1_000_000)],
-                "nothing drops dead letters, not even the limit of 20 that RabbitMQ 4 has by itself")
-        }
+        let dead = try queue("gaia.dead").arguments
+        #expect(
+            dead == ["x-queue-type": .string("quorum"), "x-delivery-limit": .int(1_000_000)],
+            "nothing drops dead letters, not even the limit of 20 that RabbitMQ 4 has by itself")
+        #expect(try queue("gaia.unroutable").arguments == queue("gaia.enqueue").arguments.merging(dead) { $1 })
     }
 }

@@ -97,7 +97,7 @@ struct JobGrantTests {
             for path in ["/v1/jobs", "/v1/job-explanations?key=k"] {
                 #expect(try await eve("GET", path).isProblem(403))
             }
-            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "delay_ms": 999999999"#] {
+            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#] {
                 #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
             }
             #expect(try await eve.post(workJSON("spy", "a", #", "after": ["test/for-ada"]"#)).status == 202)
@@ -106,6 +106,31 @@ struct JobGrantTests {
             #expect(try await ada("DELETE", "/v1/jobs/test/k").json["key"] == .string(key))
             #expect(try await web.count("cancellation") == 1)
             #expect(try await web.count("operator_action") == 0)
+        }
+    }
+
+    @Test("Queued and delayed jobs, schedules and cancellations count against their sender until they end")
+    func unfinished() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_HTTP_UNFINISHED_JOBS": "5"]) { web in
+            let token = try await web.addToken("mallory", "enqueue:test", "cancel:test", "operate")
+            let mallory = Client(web: web, token: token)
+            let large = String(repeating: "a", count: 10 << 10)
+            #expect(try await mallory.post(workJSON("queued", large)).status == 202)
+            #expect(try await mallory.post(#"{"jobs": [\#(workJSON("delayed", "a", Self.later))]}"#).status == 202)
+            #expect(try await mallory.post(workJSON("daily", "a", #", "cron": {"every": "@daily"}"#)).status == 202)
+            #expect(try await mallory("DELETE", "/v1/jobs/test/absent").json["outcome"] == .string("noted"))
+            try await eventually("all to be in the ledger") { try await web.count("unfinished_job") == 4 }
+            let refusal = try await mallory.post(workJSON("more"))
+            #expect(refusal.status == 429 && refusal.json["code"] == .string("too_many_unfinished"), "\(refusal)")
+            #expect(try await web.post(workJSON("other")).status == 202)
+
+            let user = Client(web: web, token: HTTPFleet.jwt("eve", "enqueue:test"))
+            #expect(try await user.post(workJSON("a", "a", Self.later)).status == 202)
+            #expect(try await user.post(workJSON("b", "a", Self.later)).status == 429)
+
+            #expect(try await mallory("DELETE", "/v1/jobs/test/delayed").status == 200)
+            try await eventually("room for another job") { try await mallory.post(workJSON("more")).status == 202 }
+            #expect(try await mallory.post(workJSON("even-more")).status == 429)
         }
     }
 

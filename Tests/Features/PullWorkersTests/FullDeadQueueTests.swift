@@ -9,7 +9,7 @@ import WebTestKit
 
 @Suite("A full gaia.dead", .timeLimit(.minutes(30)))
 struct FullDeadQueueTests {
-    @Test("Valid jobs reach Swift workers and pull workers, and no invalid message is lost")
+    @Test("Valid jobs reach Swift workers and pull workers, gaia.unroutable is served, and no invalid message is lost")
     func validJobsGoOn() async throws {
         try await PullFleet.use { pull in
             let (fleet, place) = (pull.fleet, pull.fleet.place)
@@ -39,9 +39,18 @@ struct FullDeadQueueTests {
             #expect(try await fleet.mailbox.reply("valid").outcome == "succeeded")
             #expect(try await session.claim()["key"]?.string == "task")
 
+            // More than the dispatcher takes at once from gaia.unroutable.
+            let lost = (1...150).map { number in
+                Job(
+                    type: "nowhere.work.v1", key: "lost-\(number)", payload: Array("{}".utf8),
+                    replyTo: number == 150 ? fleet.mailbox.replyQueue : nil)
+            }
+            try await fleet.publish(lost.map { $0.message() })
+            #expect(try await fleet.mailbox.reply("lost-150").outcome == "rejected")
+
             // If the limit were removed, RabbitMQ 3.10 would go on refusing the messages that it has kept.
             try await limit(to: 100_000)
-            var missing = Set(invalid.map(\.key))
+            var missing = Set((invalid + lost).map(\.key))
             while !missing.isEmpty {
                 // The broker can move a message twice.
                 for message in try await fleet.dead(missing.count) {

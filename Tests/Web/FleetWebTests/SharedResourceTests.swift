@@ -123,6 +123,10 @@ struct SharedResourceTests {
             // More than her share in total, so each was given back.
             for _ in 1...9 { #expect(try await server.ask("POST /t/quick", as: "ada", body: largest).status == 200) }
 
+            // It can arrive before the server wants it.
+            let whole = Server.request("POST /t/quick", as: "ada", body: 60 << 10)
+            #expect(try await RawHTTP.exchange(whole, port: server.port, keepsOpen: false).status == 200)
+
             // One stranger takes all their bytes. It is replaced if it was refused because of the other request.
             var forms: [LoopbackSocket] = []
             try await eventually("the bytes of strangers to be used up") {
@@ -135,6 +139,36 @@ struct SharedResourceTests {
             #expect(try await server.ask("POST /t/form", as: nil, body: 4 << 10).status == 200)
             for socket in begun + uploads + forms { socket.shutdown() }
         }
+    }
+
+    @Test("A body stays in the kernel while its token is checked, and is charged if NIO reads it anyway")
+    func earlyBodies() async throws {
+        let (port, inside, gate) = (ObservedValue<Int?>(nil), ObservedValue(0), Gate())
+        let listener = Listener(
+            address: HTTPAddress(host: "127.0.0.1", port: 0), connectionsMax: 1_000, idleTimeout: noTimeLimit,
+            name: "test", logger: testLogger)
+        let checking = CallbackResponder<BasicRequestContext> { _, _ in
+            inside.update { $0 += 1 }
+            try await gate.pass()
+            return Response(status: .unauthorized)
+        }
+        let serving = Task { try await listener.serve(checking, onReady: { bound in port.update { $0 = bound.port } }) }
+        defer { serving.cancel() }
+        defer { gate.open() }
+        let bound = try await port.wait(for: "it to listen") { $0 != nil }
+        @Sendable func upload() throws -> LoopbackSocket {
+            let socket = try LoopbackSocket.connected(to: UInt16(bound ?? 0))
+            try socket.send(Server.request("POST /", as: nil, body: 1 << 20, sent: 60 << 10))
+            return socket
+        }
+        let patient = try await onThread { try upload() }
+        try await inside.wait(for: "the first request") { $0 == 1 }
+        // Together more than the 8 MiB of strangers.
+        let hasty = try await onThread { try (1...160).map { _ in try upload() } }
+        for socket in hasty { socket.endSending() }
+        try await eventually("some to be closed") { !hasty.answered.isEmpty }
+        #expect([patient].answered.isEmpty)
+        for socket in hasty + [patient] { socket.shutdown() }
     }
 
     @Test("A connection holds one request at a time, and no flood of tiny chunks")
@@ -340,8 +374,8 @@ struct SharedResourceTests {
         func takeAll(_ name: String) -> [Share.Portion] {
             (1...64).compactMap { _ in try? share.take(for: Caller(principal: name, name: name, grants: [])) }
         }
-        let portions = ["a", "b", "c"].map(takeAll)
-        #expect(portions.map(\.count) == [32, 24, 2])
+        let portions = ["a", "b", "c", "d", "e", "f", "g"].map(takeAll)
+        #expect(portions.map(\.count) == [32, 24, 2, 2, 2, 1, 1])
         for portion in portions.joined() { for _ in 1...2 { portion.giveBack() } }
         #expect(share.used == 0)
     }

@@ -42,7 +42,8 @@ struct EnqueueBench: Benchmark {
     }
 
     func measure(_ report: Report) async throws {
-        try await Lab.run(report) { lab in
+        // No worker runs the jobs.
+        try await Lab.run(report, settings: ["GAIA_HTTP_UNFINISHED_JOBS": "100000000"]) { lab in
             try await lab.start(workers: 0)
             try await lab.withWeb(connections: lanes) { web in
                 try await inTurns(Way.allCases, rounds: rounds) { way, keys in

@@ -7,9 +7,6 @@ import FleetWeb
 import HTTPTypes
 
 extension Features {
-    /// The longest delay of a user's job. With the user's rate, it bounds the rows that one user can keep in the ledger.
-    private static let userDelayMax: Duration = .seconds(7 * 86_400)
-
     /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
     ///
     /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
@@ -76,9 +73,6 @@ extension Features {
         guard ExactText(job.subject ?? user) == ExactText(user) else {
             throw Problem(
                 .forbidden, code: "other_subject", "a user's token sends jobs only for that user; remove 'subject'")
-        }
-        guard document.delay ?? .zero <= userDelayMax else {
-            throw Problem(.forbidden, code: "delay_too_long", "a user's token can delay a job by at most 7 days")
         }
         job.subject = user
         func key(_ given: String) throws -> String {

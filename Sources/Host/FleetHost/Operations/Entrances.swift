@@ -11,7 +11,9 @@ import Hummingbird
 
 extension WebContext {
     package func operations(for call: HTTPCall) -> OperationContext {
-        OperationContext(settings: settings, store: store, caller: call.caller, amqp: configuration.amqp)
+        var context = OperationContext(settings: settings, store: store, caller: call.caller, amqp: configuration.amqp)
+        context.unfinished = unfinished
+        return context
     }
 
     /// Serves operations at their endpoints.

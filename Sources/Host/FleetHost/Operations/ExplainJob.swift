@@ -19,7 +19,7 @@ package struct ExplainJob: FleetOperation {
         .get, "/v1/job-explanations", needs: .grant(.view), members: ["key", "subsystem"])
     /// Each opens a connection to the broker.
     private static let share = Share(
-        "requests for explanations", total: 6, perPrincipal: 2, setting: "docs/security.md")
+        "requests for explanations", total: 16, perPrincipal: 2, setting: "docs/security.md")
     let key: String
     let subsystem: String?
 

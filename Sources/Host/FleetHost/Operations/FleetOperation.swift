@@ -83,6 +83,8 @@ package struct OperationContext: Sendable {
     /// Nil for a command with its own connections. Only its database role limits it.
     package let caller: Caller?
     private let broker: AMQPConfiguration?
+    /// Only for requests to the API.
+    var unfinished: UnfinishedJobs?
 
     package init(settings: FleetConfiguration, store: FleetStore, caller: Caller?, amqp: AMQPConfiguration? = nil) {
         (self.settings, self.store, self.caller, broker) = (settings, store, caller, amqp)

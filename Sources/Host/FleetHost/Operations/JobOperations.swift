@@ -206,6 +206,7 @@ package struct CancelJob: FleetOperation {
             throw Problem(.notFound, "you have no job with this key yet; if you have just enqueued it, try again soon")
         }
         try context.require(Grant("cancel", subsystem))
+        if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
         let known = try await context.store.knownTypes().subsystems.union(context.settings.features.subsystems)
         guard known.contains(subsystem) else {
             throw Problem(
@@ -219,6 +220,7 @@ package struct CancelJob: FleetOperation {
         guard answer != .finished else {
             throw Problem.wrongState("\(job) has already finished; to see its result: gaia job show \(job)")
         }
+        if answer == .noted, let caller = context.caller { context.unfinished?.add(job, for: caller) }
         return Answer(subsystem: job.subsystem, key: job.key, outcome: answer.rawValue)
     }
 

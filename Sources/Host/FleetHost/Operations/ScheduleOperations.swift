@@ -210,13 +210,18 @@ package struct RunSchedule: FleetOperation, NamesSchedule {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let type = try await record(in: context).type
+        let schedule = try await record(in: context)
+        let type = schedule.type
         if let caller = context.caller {
             try caller.require(Grant("enqueue", type))
             try context.settings.features.refuseInternal(JobType(validating: type))
+            try context.unfinished?.requireRoom(for: caller)
         }
         guard let run = try await context.store.runSchedule(name, id: id ?? randomID, ignoresOverlap: force == true)
         else { throw notFound }
+        if run.outcome == .scheduled, let caller = context.caller {
+            context.unfinished?.add(run.job, bytes: schedule.payload.utf8.count, for: caller)
+        }
         switch run.outcome {
         case .scheduled, .duplicate: return Answer(type: type, key: run.job.key, status: run.outcome.rawValue)
         case .conflict:

@@ -11,7 +11,7 @@ import HTTPTypes
 package struct ShowStatus: FleetOperation {
     package static let endpoint = Endpoint(.get, "/v1/status", needs: .grant(.view), numbers: ["quick"])
     /// Each opens a connection to the broker, and can read the whole ledger.
-    private static let share = Share("requests for the status", total: 6, perPrincipal: 2, setting: "docs/security.md")
+    private static let share = Share("requests for the status", total: 16, perPrincipal: 2, setting: "docs/security.md")
     /// Whether to skip the counts of jobs by state.
     let quick: Bool?
 

@@ -38,6 +38,19 @@ create table gaia.token_usage (
     requests bigint not null
 );
 
+-- One row for each job, schedule or cancellation that came over HTTP and may not have ended. A key can be in a queue many times.
+create table gaia.unfinished_job (
+    id bigint generated always as identity primary key,
+    -- SHA-256 of the principal, in hexadecimal.
+    owner text not null,
+    -- Empty for a schedule, whose name is the key.
+    subsystem text not null,
+    key text not null,
+    weight bigint not null,
+    at timestamptz not null default now()
+);
+create unique index unfinished_job_schedule on gaia.unfinished_job (key) where subsystem = '';
+
 -- JWTs of this user are refused, unless they were issued later.
 create table gaia.revoked_user (
     -- SHA-256 of the claim `sub`, in hexadecimal.

@@ -1,0 +1,31 @@
+-- What principals have left in the queues and the ledger: see UnfinishedJobs.swift.
+
+-- name: unfinishedAdd
+-- $1 owners, $2 subsystems, $3 keys, $4 weights
+insert into gaia.unfinished_job (owner, subsystem, key, weight)
+select * from unnest($1::text[], $2::text[], $3::text[], $4::int8[])
+on conflict do nothing;
+
+-- name: unfinishedSweep
+-- Deletes the notes of what has ended, among the next rows. Returns the last id, or no row if these were the last.
+-- A job that the ledger does not have is in a queue or in gaia.dead, or was purged. Nothing tells which, so it counts for a day.
+-- $1 the last id so far, $2 how many rows
+with step as (
+    select id, subsystem, key, at from gaia.unfinished_job where id > $1::int8 order by id limit $2::int8
+), ended as (
+    select id from step s
+    where not case when s.subsystem = '' then (select count(*) > 0 from gaia.cron where name = s.key)
+        else coalesce(
+            (select j.state in ('scheduled', 'queued', 'running', 'retrying') from gaia.job j
+                where j.subsystem = s.subsystem and j.key = s.key),
+            s.at > now() - interval '1 day'
+                or (select count(*) > 0 from gaia.cancellation c where c.subsystem = s.subsystem and c.key = s.key)) end
+), deleted as (
+    delete from gaia.unfinished_job
+    where id = any (array(
+        select id from gaia.unfinished_job where id = any (array(select id from ended)) for update skip locked))
+)
+select max(id) from step having count(*) = $2::int8;
+
+-- name: unfinishedWeights
+select owner, sum(weight)::int8 as weight from gaia.unfinished_job group by owner;

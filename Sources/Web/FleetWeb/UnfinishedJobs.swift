@@ -1,0 +1,116 @@
+import FleetModel
+import FleetStore
+import Logging
+import PostgresClient
+import Synchronization
+
+/// Bounds what a principal has left in the queues and the ledger: jobs that have not ended, schedules, and cancellations of unknown
+/// keys.
+///
+/// The ledger does not know the jobs in a queue, and the broker does not know their senders. So each is noted in
+/// `gaia.unfinished_job`, and a periodic count deletes the notes of those that have ended. A request needs no statement for this.
+package final class UnfinishedJobs: Sendable {
+    private struct Note {
+        let owner: String
+        let job: JobIdentity
+        let weight: Int
+    }
+
+    private struct State {
+        /// By owner: the last count, and what this process has noted since.
+        var weights: [String: Int] = [:]
+        var unstored: [Note] = []
+    }
+
+    private let store: FleetStore
+    private let perToken: Int
+    private let logger: Logger
+    private let state = Mutex(State())
+    private let due = AsyncSignal()
+
+    /// A job counts once more for each such part of its payload.
+    private static let unitBytes = 10 << 10
+    /// The count runs after this time or this many notes, and when a principal has half of its bound.
+    private static let period: Duration = .seconds(60)
+    private static let unstoredMax = 1_000
+    private static let rowsPerStatement: Int64 = 20_000
+
+    init(store: FleetStore, perToken: Int, logger: Logger) {
+        (self.store, self.perToken, self.logger) = (store, perToken, logger)
+    }
+
+    /// Call it before a request adds something. So the requests in progress can exceed the bound.
+    ///
+    /// - Parameter toCancel: doubles the bound, so that a caller can cancel all the jobs that it has in queues.
+    package func requireRoom(for caller: Caller, toCancel: Bool = false) throws(Problem) {
+        let (owner, bound) = (AccessSecret.hash(caller.principal), bound(of: caller))
+        if state.withLock({ $0.weights[owner, default: 0] }) < (toCancel ? 2 * bound : bound) { return }
+        due.notify()
+        throw .tooMany(
+            code: "too_many_unfinished",
+            "this token can have \(bound) unfinished jobs, schedules and cancellations (http.unfinished_jobs); "
+                + "nothing was changed: wait until some have ended, or cancel some", retryAfter: 2)
+    }
+
+    /// Charges a job or a schedule that was enqueued.
+    package func add(_ document: JobDocument, for caller: Caller) {
+        let job = document.job
+        add(
+            document.cron == nil ? job.identity : JobIdentity(subsystem: "", key: job.key), bytes: job.payload.count,
+            for: caller)
+    }
+
+    /// Charges a job, or the request to cancel it when it arrives.
+    package func add(_ job: JobIdentity, bytes: Int = 0, for caller: Caller) {
+        let note = Note(owner: AccessSecret.hash(caller.principal), job: job, weight: 1 + bytes / Self.unitBytes)
+        let (weight, unstored) = state.withLock { state in
+            state.unstored.append(note)
+            state.weights[note.owner, default: 0] += note.weight
+            return (state.weights[note.owner, default: 0], state.unstored.count)
+        }
+        if 2 * weight >= bound(of: caller) || unstored >= Self.unstoredMax { due.notify() }
+    }
+
+    private func bound(of caller: Caller) -> Int { caller.user == nil ? perToken : max(1, perToken / 10) }
+
+    /// Runs until it is cancelled.
+    func run() async {
+        while true {
+            await due.wait(atMost: Self.period)
+            if Task.isCancelled { return }
+            let began = ContinuousClock.now
+            do { try await count() } catch {
+                if !Task.isCancelled { logger.warning("cannot count unfinished jobs; the last count holds: \(error)") }
+            }
+            // A client at its bound must not keep the database busy. `try?`: the loop checks for a cancellation.
+            try? await Task.sleep(for: min(max(.seconds(1), (ContinuousClock.now - began) * 5), Self.period))
+        }
+    }
+
+    private func count() async throws {
+        let notes = state.withLock { $0.unstored }
+        if !notes.isEmpty {
+            let values: [PostgresValue] = [
+                .textArray(notes.map(\.owner)), .textArray(notes.map(\.job.subsystem)),
+                .textArray(notes.map(\.job.key)),
+                .int64Array(notes.map { Int64($0.weight) }),
+            ]
+            try await store.pool.execute(SQL.unfinishedAdd, values)
+            state.withLock { $0.unstored.removeFirst(notes.count) }
+        }
+        var after: Int64 = 0
+        while let row = try await store.pool.execute(
+            SQL.unfinishedSweep, [.int64(after), .int64(Self.rowsPerStatement)]
+        )
+        .first {
+            after = try row.get(0)
+        }
+        var weights: [String: Int] = [:]
+        for row in try await store.pool.execute(SQL.unfinishedWeights) {
+            weights[try row.get("owner")] = Int(try row.get("weight", as: Int64.self))
+        }
+        state.withLock { [weights] state in
+            state.weights = state.unstored.reduce(into: weights) { $0[$1.owner, default: 0] += $1.weight }
+        }
+    }
+}
