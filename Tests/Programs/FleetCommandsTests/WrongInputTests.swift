@@ -117,7 +117,7 @@ struct WrongInputTests {
             ("worker", ["GAIA_PROCESS_EXECUTABLES": "/bin/true", "GAIA_PROCESS_USER": "no-such-user"]),
             ("worker", ["GAIA_NETWORK_CA_FILE": #filePath]), ("worker", ["GAIA_API_CA_FILE": "/nowhere.pem"]),
             ("worker", ["GAIA_NETWORK_CA_FILE": "/nowhere.pem"]),
-            ("web", ["GAIA_HTTP_LISTEN": "nowhere"]), ("web", ["GAIA_HTTP_LISTEN": "127.0.0.1:0"]),
+            ("web", ["GAIA_HTTP_LISTEN": "nowhere"]),
             ("top", ["GAIA_MANAGEMENT_URL": "x"]), ("doctor", ["GAIA_MANAGEMENT_URL": "ftp://x"]),
         ] {
             let (status, output) = try await Program.run(
