@@ -77,7 +77,7 @@ def cluster(system: Compose, jobs: int) -> None:
         client.publish_until(jobs)
         client.finish()
         audit(system, client, "postgres-2")
-        # The gateway must get this key and its route from the new primary.
+        # The gateway must get this token and its route from the new primary.
         Gateway(system).check("postgres-2")
 
 

@@ -36,20 +36,20 @@ class Gateway:
         self.system, self.url = system, system.url("gateway", 8000)
         system.inside("gateway", "gaia", "route", "add", "/api/run", "--jobs", "usability")
         grants = ["--grant", "route:/api/run", "--grant", "route:/api/status"]
-        self.key = system.inside("gateway", "gaia", "token", "add", "gateway-test", "--rate", "50/s", *grants).strip()
+        self.token = system.inside("gateway", "gaia", "token", "add", "gateway-test", "--rate", "50/s", *grants).strip()
 
     def check(self, database: str) -> None:
         """The job stores a learner's event, so it also tests the worker's permissions in the schema usability."""
-        wait_until("the gateway's status", lambda: request(f"{self.url}/api/status", self.key).status == 200)
+        wait_until("the gateway's status", lambda: request(f"{self.url}/api/status", self.token).status == 200)
         learner, now = uuid.uuid4().hex, datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds")
         event = {"id": "1", "at": now, "kind": "help", "class": "7b", "learner": learner, "lesson": "fractions"}
         url, payload = f"{self.url}/api/run/usability.record.v1", {"app": "test", "events": [event]}
         expect(401, request(url, "gaia_wrong", payload))
-        expect(403, request(f"{self.url}/api/run/gaia.noop.v1", self.key, {}))
-        output = expect(200, request(url, self.key, payload)).read().decode().strip()
+        expect(403, request(f"{self.url}/api/run/gaia.noop.v1", self.token, {}))
+        output = expect(200, request(url, self.token, payload)).read().decode().strip()
         if self.system.sql(database, f"select count(*) from usability.event where learner = '{learner}'") != [["1"]]:
             raise Failure(f"the job did not store its event: {output}")
-        say(f"the gateway refuses a wrong key and a wrong type, and runs a job: {output}")
+        say(f"the gateway refuses a wrong token and a wrong type, and runs a job: {output}")
 
 
 def check_live_events(system: Compose) -> None:

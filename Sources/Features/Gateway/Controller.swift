@@ -76,7 +76,7 @@ final class Controller {
             try directory.write("tokens.map", state.access.lines.joined().utf8)
             writtenAccess = state.access
         }
-        // A bad renewal of a certificate must not hold back routes, instances and keys.
+        // A bad renewal of a certificate must not hold back routes, instances and tokens.
         var pems = PEMFiles(certificate: written?.pems.certificate, keys: keys)
         if let written { try await write(state, pems == rejectedPEMs ? written.pems : pems) }
         if let path = configuration.settings.tlsFile {

@@ -127,8 +127,7 @@ extension GatewayAPI {
         // The header can be a quoted string (RFC 8941).
         let key = call.headers[.idempotencyKey]?.filter { $0 != "\"" } ?? UUID().uuidString.lowercased()
         let job = try ClientJob(subsystem: type.subsystem, key: key, call)
-        let payload: String
-        do { payload = try RawJSON(call.body).text } catch { throw Problem.badRequest(error.description) }
+        let payload = try call.json().text
         let subject = call.caller.user ?? call.caller.principal
         let document = try features.admit(
             JobDocument(

@@ -95,10 +95,7 @@ package final class JobAPI: WebPart {
 
     private func enqueue(_ call: HTTPCall) async throws -> Response {
         try requireRoom(call)
-        let text: String
-        do { text = try RawJSON(call.body).text } catch {
-            throw Problem.badRequest(error.description)
-        }
+        let text = try call.json().text
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
         let given: JobDocument
         do { given = try JobDocument(compact: text[...].utf8) } catch { throw EnqueueResult(error).problem }

@@ -272,9 +272,7 @@ package final class LiveHub: WebPart {
     private func publish(_ call: HTTPCall) async throws(Problem) -> Response {
         guard let topic = call.target.text("topic") else { throw .badRequest("name a topic, such as ?topic=broadcast") }
         try call.caller.checkPublishing(to: topic)
-        let data: RawJSON
-        do { data = try RawJSON(call.body) } catch { throw .badRequest(error.description) }
-        try await stream.publish(data, to: topic, from: call.caller.sender)
+        try await stream.publish(call.json(), to: topic, from: call.caller.sender)
         return Response(status: .noContent)
     }
 

@@ -7,7 +7,6 @@ import FleetHost
 import FleetModel
 import Foundation
 import GAIAFleetClient
-import Logging
 
 /// `gaia enqueue`
 struct EnqueueCommand: AsyncParsableCommand {

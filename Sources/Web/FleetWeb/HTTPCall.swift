@@ -32,9 +32,12 @@ package struct HTTPCall: Sendable {
     ///   - what: what the body describes, for error messages, such as "a note".
     ///   - known: the members that it can have.
     package func fields(of what: String, known: [String]) throws -> DocumentFields {
-        let json: RawJSON
-        do { json = try RawJSON(body) } catch { throw Problem.badRequest(error.description) }
-        return try DocumentFields(json, of: what, known: known)
+        try DocumentFields(json(), of: what, known: known)
+    }
+
+    /// The body. If it is not JSON, the answer is 400.
+    package func json() throws(Problem) -> RawJSON {
+        do { return try RawJSON(body) } catch { throw .badRequest(error.description) }
     }
 
     package var caller: Caller {

@@ -9,6 +9,17 @@ import TestSupport
 import Testing
 import WebTestKit
 
+extension Authenticator {
+    /// Returns why the caller has ended, or nil if the task is cancelled.
+    func awaitEnd(of caller: Caller) async -> Problem? {
+        let (reasons, continuation) = AsyncStream.makeStream(of: Problem.self)
+        let stop = watch(caller) { continuation.yield($0) }
+        defer { stop() }
+        for await reason in reasons { return reason }
+        return nil
+    }
+}
+
 /// `gaia web` with two routes: one answers with the principal, and the other waits until the host ends it.
 private struct Server: Sendable {
     let place: Isolated

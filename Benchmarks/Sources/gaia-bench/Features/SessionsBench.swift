@@ -59,13 +59,8 @@ struct SessionsBench: Benchmark {
 
     func measure(_ report: Report) async throws {
         let (secret, subsystem) = (AccessSecret.random(), SessionTask.type.subsystem)
-        try await Lab.run(
-            report,
-            settings: [
-                "GAIA_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)",
-            ]
-        ) {
-            lab in
+        let settings = ["GAIA_TOKEN": secret, "GAIA_PULL_WORKERS": "100000", "GAIA_PULL_LEASE_MS": "\(lease * 1_000)"]
+        try await Lab.run(report, settings: settings) { lab in
             _ = try await lab.store.addToken("sessions", secret: secret, grants: [Grant("work", subsystem)])
             try await lab.start(workers: 0)
             let run = SessionRun(self, lab, url: "http://\(try await lab.fleet.startWeb())", secret: secret)

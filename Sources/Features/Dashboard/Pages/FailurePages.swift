@@ -6,7 +6,6 @@ import FleetPages
 import FleetStatus
 import FleetStore
 import PostgresClient
-import Synchronization
 
 extension DashboardPages {
     /// The most causes to choose the latest from, and the most that are shown.

@@ -14,14 +14,16 @@ extension OperationContext {
     package func job(_ subsystem: String, _ key: String, toChange: Bool = false) async throws -> (
         identity: JobIdentity, record: JobRecord?
     ) {
-        guard JobType.isSubsystem(subsystem) else {
-            throw Problem.badRequest(
-                "'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
-        }
+        try Self.check(subsystem: subsystem)
         if let flaw = Job.flaw(inKey: key) { throw Problem.badRequest(flaw) }
         let record = try await jobs(key, in: subsystem).first { !toChange || owns($0) }
         let absent = JobIdentity(subsystem: subsystem, key: confinedUser == nil ? key : ownKey(key) ?? key)
         return (record?.identity ?? absent, record)
+    }
+
+    private static func check(subsystem: String) throws {
+        if JobType.isSubsystem(subsystem) { return }
+        throw Problem.badRequest("'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
     }
 
     private func ownKey(_ key: String) -> String? { caller.flatMap { $0.user == nil ? nil : $0.ownKey(key) } }
@@ -42,10 +44,7 @@ extension OperationContext {
 
     /// The jobs with a key that the caller can see. `SUBSYSTEM/KEY` works too, as status and logs print it.
     func jobs(named key: String, in subsystem: String?) async throws -> [JobRecord] {
-        if let subsystem, !JobType.isSubsystem(subsystem) {
-            throw Problem.badRequest(
-                "'\(subsystem.prefix(100))' is not a subsystem; use the first part of the job's type")
-        }
+        if let subsystem { try Self.check(subsystem: subsystem) }
         func visible(_ records: [JobRecord]) -> [JobRecord] {
             records.filter { has(.view) || has(Grant("read", $0.type)) }
         }

@@ -135,8 +135,7 @@ package final class Authenticator: Sendable {
         guard let secret = secret(hash), secret.isSession == isSession else { throw .unknownToken }
         guard secret.expiresAt > WallClock.seconds else { throw .expired }
         let token = secret.token
-        var caller = Caller(
-            principal: token.principal, name: token.name, tokenID: token.id, grants: token.grants, kinds: kinds)
+        var caller = Caller(principal: token.principal, name: token.name, grants: token.grants, kinds: kinds)
         (caller.proof, caller.expiresAt) = (.secret(hash: hash), secret.expiresAt)
         return caller
     }
@@ -198,16 +197,6 @@ package final class Authenticator: Sendable {
         }
         if let refusal { end(refusal) }
         return { self.state.withLock { $0.watchers[id] = nil } }
-    }
-
-    /// Like ``watch(_:end:)``. Returns the reason, or nil if the task is cancelled.
-    @discardableResult
-    package func awaitEnd(of caller: Caller) async -> Problem? {
-        let (reasons, continuation) = AsyncStream.makeStream(of: Problem.self)
-        let stop = watch(caller) { continuation.yield($0) }
-        defer { stop() }
-        for await reason in reasons { return reason }
-        return nil
     }
 
     /// - Parameter all: whether the list or the keys have changed. If not, only time can have ended a caller.

@@ -6,8 +6,6 @@ package struct Caller: Sendable {
     package let name: String
     /// The claim `sub` of a JWT.
     package let user: String?
-    /// The row in `gaia.token`. Nil for a JWT.
-    package let tokenID: Int64?
     package let grants: [Grant]
     let kinds: GrantKinds
     var proof = Proof.ownProcess
@@ -23,11 +21,9 @@ package struct Caller: Sendable {
 
     /// For callers that send no request, such as commands. Others come from the ``Authenticator``.
     package init(
-        principal: String, name: String, user: String? = nil, tokenID: Int64? = nil, grants: [Grant],
-        kinds: GrantKinds = GrantKinds()
+        principal: String, name: String, user: String? = nil, grants: [Grant], kinds: GrantKinds = GrantKinds()
     ) {
-        (self.principal, self.name, self.user, self.tokenID) = (principal, name, user, tokenID)
-        (self.grants, self.kinds) = (grants, kinds)
+        (self.principal, self.name, self.user, self.grants, self.kinds) = (principal, name, user, grants, kinds)
     }
 
     /// The user whose grants `enqueue:`, `read:` and `cancel:` hold only for that user's own jobs. Nil for operators and stored tokens.
