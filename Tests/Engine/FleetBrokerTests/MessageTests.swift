@@ -288,7 +288,7 @@ struct AnswerTests {
                 var error: [String: String]
 
                 enum CodingKeys: String, CodingKey {
-                    case job, key, attempt, `for`, error
+                    case type, key, attempt, `for`, error
                     case retryInMilliseconds = "retry_in_ms"
                 }
             }
