@@ -189,7 +189,7 @@ package final class BrokerTransport: JobTransport {
         }
         let answer = RawJSON(unchecked: String(decoding: reply, as: UTF8.self))
         guard let jobs = answer["jobs"]?.elements, jobs.count == documents.count else {
-            let reason = answer["data"]?["message"]?.string ?? "its answer cannot be read"
+            let reason = answer["data"]?["error"]?["message"]?.string ?? "its answer cannot be read"
             return documents.map { _ in EnqueueReport(status: "failed", message: "the dispatcher refused: \(reason)") }
         }
         return jobs.map { EnqueueReport(answer: $0) }

@@ -91,14 +91,11 @@ package struct ResultMessage: Sendable {
     /// - Throws: ``FleetClientError`` unless the job has succeeded.
     package var output: RawJSON {
         get throws {
-            guard let state = JobState(rawValue: outcome) else {
-                throw FleetClientError.rejected(
-                    identity, reason: data["reason"]?.string ?? outcome, message: data["message"]?.string ?? "")
-            }
+            let state = JobState(rawValue: outcome)
             if state == .succeeded { return data["output"] ?? RawJSON(unchecked: "null") }
-            let error = data["error"]
-            throw FleetClientError.failed(
-                identity, state, code: error?["code"]?.string ?? "", message: error?["message"]?.string ?? "")
+            let (code, message) = (data["error"]?["code"]?.string ?? "", data["error"]?["message"]?.string ?? "")
+            guard let state else { throw FleetClientError.rejected(identity, reason: code, message: message) }
+            throw FleetClientError.failed(identity, state, code: code, message: message)
         }
     }
 

@@ -70,8 +70,10 @@ extension Rejection {
                 json.member("type", delivery.properties.type ?? delivery.routingKey)
                 json.member("key", key)
                 json.member("state", "rejected")
-                json.member("reason", reason.rawValue)
+                json.beginObject("error")
+                json.member("code", reason.rawValue)
                 if let message { json.member("message", message) }
+                json.endObject()
             }
         }
         var event = AMQPMessage.event(

@@ -144,7 +144,11 @@ package final class WaitRegistry: Sendable {
 
     private static func refusal(in body: [UInt8]) -> (JobIdentity, Wake)? {
         struct Event: Decodable {
-            struct Content: Decodable { let type, key, reason, message: String }
+            struct Failure: Decodable { let code, message: String }
+            struct Content: Decodable {
+                let type, key: String
+                let error: Failure
+            }
             let data: Content
         }
         // Ignore messages in another format.
@@ -153,7 +157,7 @@ package final class WaitRegistry: Sendable {
         else { return nil }
         return (
             JobIdentity(subsystem: String(subsystem), key: data.key),
-            .refused(Refusal(reason: data.reason, message: data.message))
+            .refused(Refusal(reason: data.error.code, message: data.error.message))
         )
     }
 }

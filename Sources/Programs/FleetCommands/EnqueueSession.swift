@@ -115,8 +115,9 @@ package struct EnqueueSession: JobSender {
         let result = try ResultMessage(body, of: document.job.identity)
         guard JobState(rawValue: result.outcome) == nil else { return (report, result.data) }
         // A worker has refused the job.
-        let status = result.data["reason"]?.string == "conflict" ? "conflict" : "invalid"
-        return (EnqueueReport(status: status, message: result.data["message"]?.string), nil)
+        let error = result.data["error"]
+        let status = error?["code"]?.string == "conflict" ? "conflict" : "invalid"
+        return (EnqueueReport(status: status, message: error?["message"]?.string), nil)
     }
 
     private func enqueue(_ documents: [JobDocument], withResults: Bool) async throws -> [EnqueueReport] {

@@ -24,8 +24,8 @@ struct ExampleServiceTests {
             #expect(reply.outcome == "succeeded")
             #expect(reply.output == .object(["text": .string("Hello, Ada!")]))
             let refusal = try await fleet.mailbox.reply("nobody")
-            #expect(refusal.document["data"]?["reason"] == .string("invalid-parameters"))
-            #expect(refusal.document["data"]?["message"]?.string?.contains("1 to 100 characters") == true)
+            #expect(refusal.document["data"]?["error"]?["code"] == .string("invalid-parameters"))
+            #expect(refusal.document["data"]?["error"]?["message"]?.string?.contains("1 to 100 characters") == true)
             #expect(try await service.stop(grace: testTimeout) == .exited(0))
             #expect(try await fleet.leftover(in: "gaia.jobs.hello") == 0)
         }

@@ -143,8 +143,8 @@ struct JobMessageTests {
 struct DeadLetterTests {
     private struct Notice: Decodable {
         struct Content: Decodable {
-            var type, key, state, reason: String
-            var message: String?
+            var type, key, state: String
+            var error: [String: String]
         }
         var type, subject: String
         var data: Content
@@ -244,8 +244,8 @@ struct DeadLetterTests {
             let event = try JSONDecoder().decode(Notice.self, from: Data(notice.body))
             #expect((event.type, event.subject) == ("gaia.job.rejected", "k-ä"))
             #expect((event.data.type, event.data.key, event.data.state) == ("api.request.v1", "k-ä", "rejected"))
-            #expect(event.data.reason == "invalid-json")
-            #expect(event.data.message == (notice.exchange.isEmpty ? "no \"JSON\"" : nil))
+            #expect(event.data.error["code"] == "invalid-json")
+            #expect(event.data.error["message"] == (notice.exchange.isEmpty ? "no \"JSON\"" : nil))
         }
         #expect(rejection.notices(delivery(full.message(), flaws: .invalidUTF8), worker: "w").count == 1)
         #expect(rejection.notices(delivery(plain.message()), worker: "w").count == 1)

@@ -179,7 +179,7 @@ struct DispatcherTests {
             try await request(body, "bad", to: fleet)
             let refusal = try await fleet.mailbox.reply("bad")
             #expect(refusal.type == "gaia.job.rejected")
-            #expect(refusal.document["data"]?["reason"] == .string("invalid-json"))
+            #expect(refusal.document["data"]?["error"]?["code"] == .string("invalid-json"))
             let dead = try await fleet.dead(1)[0]
             #expect(dead.properties.headers[JobHeader.reason] == .string("invalid-json"))
             #expect(dead.properties.headers[JobHeader.queue] == .string(FleetBroker.enqueueQueue))

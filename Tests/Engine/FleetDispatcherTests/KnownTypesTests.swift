@@ -66,8 +66,9 @@ struct KnownTypesTests {
             try await fleet.enqueue([job])
             let refusal = try await fleet.mailbox.reply("k")
             #expect(refusal.outcome == "rejected")
-            #expect(refusal.document["data"]?["reason"] == .string("unroutable"))
-            #expect(refusal.document["data"]?["message"]?.string?.contains("Did you mean test.work.v1?") == true)
+            #expect(refusal.document["data"]?["error"]?["code"] == .string("unroutable"))
+            #expect(
+                refusal.document["data"]?["error"]?["message"]?.string?.contains("Did you mean test.work.v1?") == true)
             let dead = DeadLetter(try await fleet.dead(1)[0])
             #expect(dead.reason == "unroutable" && dead.key == "k" && dead.type == "tests.work.v1")
 

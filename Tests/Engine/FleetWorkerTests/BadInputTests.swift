@@ -169,7 +169,7 @@ struct BadInputTests {
 
             let news = try await fleet.mailbox.wait(for: "the event") { !$0.events.isEmpty }
             #expect(news.events.map(\.type) == ["gaia.job.rejected"])
-            #expect(news.events[0].document["data"]?["reason"] == .string(input.reason.rawValue))
+            #expect(news.events[0].document["data"]?["error"]?["code"] == .string(input.reason.rawValue))
 
             // One delivery and one rejection. If the message were delivered again, it would be counted twice.
             #expect(worker.counters.values.rejected == 1)
@@ -261,7 +261,7 @@ struct BadInputTests {
             let refusal = try await fleet.mailbox.reply("c")
             #expect(refusal.type == "gaia.job.rejected")
             #expect(refusal.key == "k")
-            #expect(refusal.document["data"]?["reason"] == .string("invalid-json"))
+            #expect(refusal.document["data"]?["error"]?["code"] == .string("invalid-json"))
         }
     }
 
@@ -291,7 +291,7 @@ struct BadInputTests {
             #expect(try await fleet.mailbox.reply("before").outcome == "succeeded")
             #expect(try await fleet.mailbox.reply("after").outcome == "succeeded")
             let refusal = try await fleet.mailbox.reply("bad")
-            #expect(refusal.document["data"]?["reason"] == .string("too-large"))
+            #expect(refusal.document["data"]?["error"]?["code"] == .string("too-large"))
 
             let dead = try await fleet.dead(1)[0]
             #expect(dead.properties.messageID == "bad")

@@ -257,8 +257,9 @@ struct RepeatTests {
             let refusal = try await fleet.mailbox.reply("other")
             #expect(refusal.type == "gaia.job.rejected")
             #expect(refusal.outcome == "rejected")
-            #expect(refusal.document["data"]?["reason"] == .string("conflict"))
-            #expect(refusal.document["data"]?["message"]?.string?.contains("publish it again with a new key") == true)
+            let error = refusal.document["data"]?["error"]
+            #expect(error?["code"] == .string("conflict"))
+            #expect(error?["message"]?.string?.contains("publish it again with a new key") == true)
 
             let dead = try await fleet.dead(1)[0]
             #expect(dead.properties.headers[JobHeader.reason] == .string("conflict"))

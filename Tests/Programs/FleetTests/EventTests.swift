@@ -107,7 +107,7 @@ struct EventTests {
                 try await web.fleet.enqueue([
                     Job(type: Work.type, key: key, payload: Array(payload.utf8), replyTo: "reply")
                 ])
-                return try await web.fleet.mailbox.reply(key).document["data"]?["message"]?.string ?? ""
+                return try await web.fleet.mailbox.reply(key).document["data"]?["error"]?["message"]?.string ?? ""
             }
             #expect(
                 try await reason("lead", #"{"text": "\\ud800 \ud83d\ude00 \ud83d"}"#).contains(

@@ -3,12 +3,12 @@
 const EVENTS_MAX = 6;
 
 export async function start(list, {$, element, connectEvents, isSelecting, showAges}) {
-  function eventItem(kind, tone, {type, key, error, reason}) {
+  function eventItem(kind, tone, {type, key, error}) {
     const id = `${String(type).split(".")[0]}/${key}`, item = element("li");
     item.append(
       element("span", {className: `badge ${tone}`, textContent: kind}),
       element("a", {href: kind === "rejected" ? "/messages" : `/job?${new URLSearchParams({id})}`, textContent: key}),
-      element("small", {textContent: error?.code ?? reason ?? type}),
+      element("small", {textContent: error?.code ?? type}),
       element("time", {dateTime: new Date().toISOString()}));
     return item;
   }
