@@ -137,7 +137,8 @@ struct CronCommand: AsyncParsableCommand {
                         ("payload", schedule.payload?.text ?? "-"), ("next", schedule.paused ? "-" : schedule.nextAt),
                         ("last", schedule.lastAt ?? "-"),
                     ]
-                Terminal.print(Terminal.table(["schedule", schedule.name], facts.map { [$0.0, $0.1] }))
+                Terminal.print("\(schedule.name)")
+                for (name, value) in facts { Terminal.print(Terminal.field(name, value, width: 16)) }
                 guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
                 let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
                     let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(

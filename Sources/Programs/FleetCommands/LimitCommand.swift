@@ -20,6 +20,14 @@ struct LimitNumber: ExpressibleByArgument {
     }
 }
 
+/// Also takes `50/s`, as `gaia token` writes a rate.
+private func limitRate(_ text: String) throws -> LimitNumber {
+    guard let rate = LimitNumber(argument: text.hasSuffix("/s") ? String(text.dropLast(2)) : text) else {
+        throw ValidationError("write a number above 0, such as 50 or 50/s; or none.")
+    }
+    return rate
+}
+
 /// `gaia limit list`, `set`, `remove`, `close` and `open`
 struct LimitCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -88,7 +96,8 @@ struct LimitCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A name, or a pattern that ends in .*")
         var name: String
-        @Option(name: .long, help: "Units per second; 'none' removes the rate.")
+        @Option(
+            name: .long, help: "Units per second, such as 50 or 50/s; 'none' removes the rate.", transform: limitRate)
         var rate: LimitNumber?
         @Option(
             name: .long, help: "The largest burst in units; default: what a new rate allows in 0.1 s.")

@@ -31,7 +31,10 @@ struct PauseCommand: AsyncParsableCommand {
             let answer = try await settings.load().perform(Pause(scope, reason: reason))
             if json { return Terminal.print(try Terminal.json(answer)) }
             Terminal.print("\(Pauses.text(answer.scope)) is \(answer.changed ? "" : "already ")paused")
-            if let warning = answer.warning { Terminal.error("gaia: \(warning)") }
+            if let warning = answer.warning {
+                Terminal.error("gaia: \(warning)")
+                Terminal.error("gaia: to undo this: gaia resume \(scope); to see what is paused: gaia pause")
+            }
         }
     }
 

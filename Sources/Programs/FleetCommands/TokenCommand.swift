@@ -42,7 +42,7 @@ struct TokenCommand: AsyncParsableCommand {
                         else {
                             throw ProcessFailure(
                                 .refused,
-                                "there is already a token '\(name)'; choose another name, or run: gaia token rotate \(name)"
+                                "there is already a token '\(name)'; choose another name, or change it with 'gaia token set' or 'gaia token rotate'"
                             )
                         }
                     }

@@ -13,8 +13,10 @@ struct Gaia: Program {
         abstract: "A worker fleet for typed jobs, on RabbitMQ and PostgreSQL.",
         discussion: """
             Run a fleet:    gaia migrate; gaia topology apply; gaia dispatcher; gaia worker
-            Develop:        gaia up        (a dispatcher and a worker in one process)
+            Develop:        gaia up        (the whole fleet in one process)
             Enqueue a job:  gaia enqueue --type gaia.noop.v1 --key hello --wait
+
+            With GAIA_URL and GAIA_TOKEN, everyday commands work over HTTP, without broker and database.
 
             Settings come from a YAML file (--config, GAIA_CONFIG) and from environment variables, which override the \
             file. 'gaia settings' lists them all.

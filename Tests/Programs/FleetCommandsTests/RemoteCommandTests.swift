@@ -42,7 +42,7 @@ struct RemoteCommandTests {
             }
             try await viewer("dead list", saying: "permanent broken")
             try await remote("pause test --reason why", saying: "test is paused")
-            try await remote("limit set api.host.* --rate 2.5 --concurrency 3", saying: "2.50 per second")
+            try await remote("limit set api.host.* --rate 2.5/s --concurrency 3", saying: "2.50 per second")
             try await remote("limit close mail --for 1h", saying: "mail is closed until")
             try await remote(
                 #"cron set a/b --every @yearly --type test.work.v1 --payload {"text":"a"}"#, saying: "next")
@@ -55,6 +55,7 @@ struct RemoteCommandTests {
             try await remote("lock list", status: 78, saying: "cannot work over HTTP")
             try await remote("resume test", saying: "test is resumed")
             try await remote("resume test", status: 66, saying: "is not paused")
+            try await remote("cron show a/b", saying: "a/b\n  state")
             try await remote("cron run a/b --id 1", saying: "test/cron/a/b/run-1 scheduled")
             try await remote("cron remove a/b")
             try await remote("limit open mail")
@@ -74,6 +75,11 @@ struct RemoteCommandTests {
                 actions.map { "\($0.actor): \($0.verb) \($0.target)" }
                     == overHTTP.map { "ada (API): \($0)" } + byCommand.map { "command: \($0)" })
             #expect(actions.allSatisfy { $0.outcome != nil } && actions.count { $0.outcome == "Refused." } == 1)
+
+            try await remote("pause test")
+            try await remote("resume test.work.v1", status: 66, saying: "to end that: gaia resume test")
+            let noScheme = Shell(environment: ["GAIA_URL": "localhost:8080", "GAIA_TOKEN": "a"])
+            try await noScheme("status", status: 78, saying: "must begin with http://")
         }
     }
 

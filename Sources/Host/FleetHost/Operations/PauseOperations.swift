@@ -57,7 +57,14 @@ package struct Resume: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> ListPauses.Answer {
         guard try await context.store.resume(Pauses.stored(scope)) else {
-            throw Problem(.notFound, "\(name) is not paused; to see what is: gaia pause")
+            let paused = try await context.store.pauses().map(\.scope)
+            guard let wider = paused.first(where: { $0 == Pauses.fleet || scope.hasPrefix("\($0).") }) else {
+                throw Problem(.notFound, "\(name) is not paused; to see what is: gaia pause")
+            }
+            throw Problem(
+                .notFound,
+                "\(name) is not paused by itself, but with \(Pauses.text(wider)); to end that: gaia resume \(wider == Pauses.fleet ? "all" : wider)"
+            )
         }
         return try await ListPauses().run(in: context)
     }

@@ -49,6 +49,9 @@ package struct RemoteFleet: Sendable {
         async throws
         -> RawJSON
     {
+        guard ["http://", "https://"].contains(where: { url.lowercased().hasPrefix($0) }) else {
+            throw ProcessFailure(.configuration, "GAIA_URL must begin with http:// or https://")
+        }
         var request = CurlRequest(method: method, url: url + path)
         request.headers = [("Authorization", "Bearer \(token)")]
         if body != nil { request.headers.append(("Content-Type", "application/json")) }
@@ -69,6 +72,10 @@ package struct RemoteFleet: Sendable {
         guard let detail = json["detail"]?.string, (400...599).contains(response.status) else {
             throw ProcessFailure(
                 .unavailable, "\(url) answered \(response.status), but not as gaia web does; check GAIA_URL")
+        }
+        if json["code"]?.string == "no_route" {
+            throw ProcessFailure(
+                .configuration, "\(url) is a gateway without a route for this; set GAIA_URL to the address of gaia web")
         }
         let advice = response.status == 401 ? "; check GAIA_TOKEN" : ""
         var problem = Problem(.init(code: response.status), code: json["code"]?.string ?? "", detail + advice)
