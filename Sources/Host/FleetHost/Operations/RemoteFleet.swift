@@ -75,7 +75,7 @@ package struct RemoteFleet: Sendable {
         }
         if json["code"]?.string == "no_route" {
             throw ProcessFailure(
-                .configuration, "\(url) is a gateway without a route for this; set GAIA_URL to the address of gaia web")
+                .configuration, "\(url) is a proxy without a route for this; set GAIA_URL to the address of gaia web")
         }
         let advice = response.status == 401 ? "; check GAIA_TOKEN" : ""
         var problem = Problem(.init(code: response.status), code: json["code"]?.string ?? "", detail + advice)
