@@ -138,11 +138,24 @@ package struct RecordParameters: JobParameters {
 
     package init(app: String, events: [LearnerEvent]) { (self.app, self.events) = (app, events.map(Entry.event)) }
 
+    enum CodingKeys: String, CodingKey { case app, events }
+
+    package init(from decoder: any Decoder) throws {
+        let members = try decoder.container(keyedBy: CodingKeys.self)
+        // Count first: an entry of two bytes needs hundreds once it is decoded. `try?`: decoding reports what is wrong.
+        try Self.check(count: (try? members.nestedUnkeyedContainer(forKey: .events))?.count ?? 0)
+        app = try members.decode(String.self, forKey: .app)
+        events = try members.decode([Entry].self, forKey: .events)
+    }
+
     package func validate() throws(InvalidParameters) {
         try Field.check(["app": app])
-        guard events.count <= Self.eventsMax else {
-            throw InvalidParameters(
-                "the batch has \(events.count) events; split it into batches of at most \(Self.eventsMax)")
+        try Self.check(count: events.count)
+    }
+
+    private static func check(count: Int) throws(InvalidParameters) {
+        guard count <= eventsMax else {
+            throw InvalidParameters("the batch has \(count) events; split it into batches of at most \(eventsMax)")
         }
     }
 }

@@ -10,7 +10,11 @@ final class RequestBounds: Sendable {
     private let requests, waits, bodies: Share
     private let batches = BatchQueue()
     private let bodyTimeout: Duration
+    /// The most JSON values in a body. Parsing needs about 100 bytes for each, however short it is.
+    private let valuesMax: Int
 
+    /// While a request waits, it also has its body as text, as a payload and as a job.
+    private static let copies = 3
     /// So much of each body is not charged, so that heartbeats and sign-ins always pass. The number of connections bounds it.
     private static let freeBytes = 4 << 10
 
@@ -24,6 +28,8 @@ final class RequestBounds: Sendable {
         waits = share("waiting requests", configuration.waitsMax, strangers: 0, "http.waits")
         bodies = share("bytes of request bodies", bytes, strangers: bytes / 64, "http.body_bytes")
         bodyTimeout = configuration.bodyTimeout
+        // Every payload fits.
+        valuesMax = max(configuration.bodyBytesMax / 8, configuration.payloadBytesMax / 2 + 100)
     }
 
     /// Charges a request, its connection and its statements to the caller.
@@ -42,13 +48,35 @@ final class RequestBounds: Sendable {
     }
 
     /// Lets a request with its whole body wait, or do its work.
-    func admit(_ call: HTTPCall, _ body: () async throws -> Response) async throws -> Response {
+    func admit(_ call: HTTPCall, charging bytes: Share.Portion, _ body: () async throws -> Response) async throws
+        -> Response
+    {
+        guard call.body.count <= valuesMax || Self.values(in: call.body) <= valuesMax else {
+            throw Problem.tooLarge(
+                "a request can have at most \(valuesMax) JSON values (http.body_bytes); send less at a time")
+        }
         guard call.wait == nil else {
+            try bytes.grow(by: Self.copies * (call.body.count - Self.freeBytes))
             let wait = try waits.take(for: call.knownCaller)
             defer { wait.giveBack() }
             return try await body()
         }
         return try await batches.inTurn(call, patience: bodyTimeout, body)
+    }
+
+    /// Counts without parsing: each value in an array or an object follows a comma or the opening bracket.
+    private static func values(in json: [UInt8]) -> Int {
+        var (count, index, isInString) = (0, 0, false)
+        while index < json.count {
+            switch json[index] {
+            case UInt8(ascii: "\""): isInString.toggle()
+            case UInt8(ascii: "\\"): index += 1
+            case UInt8(ascii: ","), UInt8(ascii: "["), UInt8(ascii: "{"): if !isInString { count += 1 }
+            default: break
+            }
+            index += 1
+        }
+        return count
     }
 
     /// Reads a body, and charges its bytes as they arrive.

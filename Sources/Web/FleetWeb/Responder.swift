@@ -173,7 +173,7 @@ final class Responder: HTTPResponder {
                 let limit = route.bodyLimit ?? group.bodyLimit ?? (call.method == .post ? usual : .small())
                 call.body = try await bounds.read(request, on: call.channel, atMost: limit, charging: bytes)
             }
-            return try await bounds.admit(call) { try await run(route, call) }
+            return try await bounds.admit(call, charging: bytes) { try await run(route, call) }
         }
     }
 

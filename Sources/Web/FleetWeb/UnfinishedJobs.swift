@@ -30,6 +30,8 @@ package final class UnfinishedJobs: Sendable {
 
     /// A job counts once more for each such part of its payload.
     private static let unitBytes = 10 << 10
+    /// Each entry of `after` is a row, and counts like so many bytes.
+    private static let upstreamBytes = 1 << 10
     /// The count runs after this time or this many notes, and when a principal has half of its bound.
     private static let period: Duration = .seconds(60)
     private static let unstoredMax = 1_000
@@ -56,8 +58,8 @@ package final class UnfinishedJobs: Sendable {
     package func add(_ document: JobDocument, for caller: Caller) {
         let job = document.job
         add(
-            document.cron == nil ? job.identity : JobIdentity(subsystem: "", key: job.key), bytes: job.payload.count,
-            for: caller)
+            document.cron == nil ? job.identity : JobIdentity(subsystem: "", key: job.key),
+            bytes: job.payload.count + document.after.count * Self.upstreamBytes, for: caller)
     }
 
     /// Charges a job, or the request to cancel it when it arrives.

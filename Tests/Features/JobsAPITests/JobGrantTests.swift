@@ -55,6 +55,12 @@ struct JobGrantTests {
                 let answer = try await web.post(#"{"type": "\#(type)", "key": "r", "payload": {}}"#)
                 #expect(answer.json["code"] == .string("internal_type"), "\(answer)")
             }
+            let pupil = Client(web: web, token: HTTPFleet.jwt("eve", "enqueue:gaia"))
+            for member in ["limit", "permit"] {
+                let answer = try await pupil.post(
+                    #"{"type": "gaia.noop.v1", "key": "n", "payload": {"\#(member)": "example.org"}}"#)
+                #expect(answer.status == 403 && answer.json["grant"] == .string("operate"), "\(answer)")
+            }
             #expect(try await web.count("job") == 0)
 
             #expect(try await app.post(workJSON("a", "a", Self.later)).status == 202)
@@ -131,6 +137,11 @@ struct JobGrantTests {
             #expect(try await mallory("DELETE", "/v1/jobs/test/delayed").status == 200)
             try await eventually("room for another job") { try await mallory.post(workJSON("more")).status == 202 }
             #expect(try await mallory.post(workJSON("even-more")).status == 429)
+
+            let waiting = Client(web: web, token: try await web.addToken("waiting", "enqueue:test", "read:test"))
+            let upstream = (1...40).map { #""test/up-\#($0)""# }.joined(separator: ",")
+            #expect(try await waiting.post(workJSON("last", "a", #", "after": [\#(upstream)]"#)).status == 202)
+            #expect(try await waiting.post(workJSON("next")).status == 429)
         }
     }
 

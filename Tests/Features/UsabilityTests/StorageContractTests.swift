@@ -135,6 +135,10 @@ struct StorageContractTests {
             let large = RecordParameters(
                 app: "a", events: Array(repeating: school.events(.click, "ada")[0], count: 100_000))
             #expect(throws: InvalidParameters.self) { try large.validate() }
+            let zeros = #"{"app": "a", "events": \#([Int](repeating: 0, count: 2_001))}"#
+            #expect(throws: InvalidParameters.self) {
+                try PayloadCoding.decode(RecordParameters.self, from: Array(zeros.utf8))
+            }
         }
     }
 }

@@ -60,7 +60,7 @@ struct SharedResourceTests {
                     try await left.pass()
                     return done
                 },
-                Route(.post, "slow", needs: .anyToken) { _ in
+                Route(.post, "slow", needs: .anyToken, query: ["wait"]) { _ in
                     inside.update { $0 += 1 }
                     try await gate.pass()
                     return done
@@ -138,6 +138,29 @@ struct SharedResourceTests {
             // Like a sign-in or a heartbeat.
             #expect(try await server.ask("POST /t/form", as: nil, body: 4 << 10).status == 200)
             for socket in begun + uploads + forms { socket.shutdown() }
+        }
+    }
+
+    @Test("A body is charged for what it becomes: its values when it is parsed, and its copies while it waits")
+    func parsedBodies() async throws {
+        let largest = 256 << 10
+        try await Server.use {
+            ($0.bodyBytesMax, $0.payloadBytesMax) = (largest, 1_024)
+        } _: { server in
+            let zeros = String(repeating: "0,", count: 40_000)
+            for (json, status) in [("[\(zeros)0]", 413), (#"["\"\#(zeros)"]"#, 200)] {
+                let head = Server.request(
+                    "POST /t/quick", as: "mallory", body: json.utf8.count, sent: 0, "Connection: close\r\n")
+                #expect(try await RawHTTP.exchange(head + Array(json.utf8), port: server.port).status == status)
+            }
+            // A token has room for 8 of the largest bodies.
+            let line = "POST /t/slow?wait=60"
+            let waiting = try await server.open(2, sending: Server.request(line, as: "mallory", body: largest))
+            try await server.inside.wait(for: "two to wait") { $0 == 2 }
+            #expect(try await server.ask("POST /t/quick?wait=60", as: "mallory", body: 16 << 10).status == 429)
+            #expect(try await server.ask("POST /t/quick?wait=60", as: "ada", body: 16 << 10).status == 200)
+            server.gate.open()
+            for socket in waiting { #expect(try await socket.answer().status == 200) }
         }
     }
 

@@ -22,6 +22,11 @@ extension Features {
         if !isGranted || isShared(type.subsystem) { try caller.require(Grant("enqueue", type.name)) }
         // A schedule replaces any other with its name, and outlives the token.
         if document.cron != nil { try caller.require(.operate) }
+        if type == NoopParameters.type {
+            // It could use up any limit of the fleet, and so stop the jobs of others.
+            let payload = RawJSON(unchecked: document.payload)
+            if payload["limit"] != nil || payload["permit"] != nil { try caller.require(.operate) }
+        }
         if let queue = document.job.replyTo {
             try caller.require(Grant("read", type.name))
             // A result in a queue of the fleet would be taken for a job or a request.
