@@ -106,16 +106,21 @@ extension GatewayAPI {
         let job = try ClientJob(subsystem: call.parameter("subsystem"), key: call.parameter("key"), call)
         // A job that came by another way needs the grant to read it.
         let open = try await gatewayRoutes.value().filter { call.caller.has($0.grant) }
-        guard let known = try await jobs.record(job.identity), let type = try? JobType(validating: known.type),
-            open.contains(where: { $0.runs(type) })
-        else {
-            throw Problem(.notFound, "you have no job with this key; use the Location from the response 202")
+        func record() async throws -> JobRecord {
+            guard let known = try await jobs.record(job.identity), let type = try? JobType(validating: known.type),
+                open.contains(where: { $0.runs(type) })
+            else {
+                throw Problem(.notFound, "you have no job with this key; use the Location from the response 202")
+            }
+            return known
         }
-        guard let limit = call.wait else { return try job.response(known) }
-        return try await jobs.waiting(for: job.identity, call) { wait in
-            _ = try await jobs.end(of: wait, within: limit, isSubscribed: false, nil)
-            return try job.response(await jobs.record(job.identity))
+        if let limit = call.wait {
+            _ = try await record()
+            _ = try await jobs.waiting(for: job.identity, call) { wait in
+                try await jobs.end(of: wait, within: limit, isSubscribed: false, nil)
+            }
         }
+        return try job.response(await record())
     }
 
     private func run(_ call: HTTPCall, _ jobs: JobAPI) async throws -> Response {
@@ -142,16 +147,16 @@ extension GatewayAPI {
             return try await jobs.record(job.identity)
         }
         guard limit > .zero else { return try job.response(await stored()) }
-        return try await jobs.waiting(for: job.identity, call) { wait in
+        try await jobs.waiting(for: job.identity, call) { wait -> Void in
             let line = await jobs.one(document, call, newTo: jobs.replyQueue)
             try check(line, job)
             if let refusal = try await jobs.end(of: wait, within: limit, isSubscribed: line.status == .queued, document)
             {
                 throw refusal.reason == "conflict" ? Self.keyInUse : Self.invalid(refusal.message)
             }
-            if let record = try await jobs.record(job.identity) { return try job.response(record) }
-            return try job.response(await stored())
         }
+        if let record = try await jobs.record(job.identity) { return try job.response(record) }
+        return try job.response(await stored())
     }
 
     private func route(of call: HTTPCall, running type: JobType) async throws -> GatewayRoute {

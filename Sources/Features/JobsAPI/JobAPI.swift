@@ -188,33 +188,35 @@ package final class JobAPI: WebPart {
     // MARK: Wait
 
     private func enqueueAndWait(_ document: JobDocument, _ limit: Duration, _ call: HTTPCall) async throws -> Response {
-        try await waiting(for: document.job.identity, call) { wait in
+        let line = try await waiting(for: document.job.identity, call) { wait -> EnqueueResult in
             if document.job.replyTo != nil {
                 // The result goes to the client's reply_to. Register this process too, before the job can end.
                 _ = try await subscribe(wait)
             }
             let line = await one(document, call, newTo: replyQueue)
-            guard line.isSafe else { return try Self.response(line, document) }
+            guard line.isSafe else { throw line.problem }
             if let refusal = try await end(of: wait, within: limit, isSubscribed: line.status == .queued, document) {
                 let status: EnqueueResult.Status = refusal.reason == "conflict" ? .conflict : .invalid
                 throw EnqueueResult(key: line.key, type: line.type, status: status, message: refusal.message).problem
             }
-            // Read the ledger after a timeout too: the message about the job's end may have been lost.
-            if let record = try await record(document.job.identity), JobState(rawValue: record.state)?.isFinal == true {
-                // Another job can have taken the key while this one was in its queue.
-                try call.caller.require(Grant("read", record.type))
-                return .json(.ok, record.document)
-            }
-            return try Self.response(line, document)
+            return line
         }
+        // Read the ledger after a timeout too: the message about the job's end may have been lost.
+        if let record = try await record(document.job.identity), JobState(rawValue: record.state)?.isFinal == true {
+            // Another job can have taken the key while this one was in its queue.
+            try call.caller.require(Grant("read", record.type))
+            return .json(.ok, record.document)
+        }
+        return try Self.response(line, document)
     }
 
-    package func waiting(
-        for identity: JobIdentity, _ call: HTTPCall, _ body: (WaitRegistry.Wait) async throws -> Response
-    ) async throws -> Response {
+    /// Keep no record while this runs, and read it afterwards: it can have megabytes, and a thousand requests can wait for one job.
+    package func waiting<Value>(
+        for identity: JobIdentity, _ call: HTTPCall, _ body: (WaitRegistry.Wait) async throws -> Value
+    ) async throws -> Value {
         let wait = try waits.begin(identity, on: call.channel)
         call.disconnect.whenHappened { wait.finish() }
-        let result: Result<Response, any Error>
+        let result: Result<Value, any Error>
         do { result = .success(try await body(wait)) } catch { result = .failure(error) }
         waits.end(wait)
         do {
@@ -281,14 +283,15 @@ package final class JobAPI: WebPart {
         }
         guard let limit = call.wait else { return try await present() }
         try operations.require("read", within: subsystem)
-        let (identity, record) = try await retryingOnce { try await operations.job(subsystem, key) }
-        if let record { try operations.require(Grant("read", record.type)) }
+        let identity = try await retryingOnce { () -> JobIdentity in
+            let (identity, record) = try await operations.job(subsystem, key)
+            if let record { try operations.require(Grant("read", record.type)) }
+            return identity
+        }
         // With a user's prefix, a key can be too long for any job.
         guard Job.flaw(inKey: identity.key) == nil else { return try await present() }
-        return try await waiting(for: identity, call) { wait in
-            _ = try await end(of: wait, within: limit, isSubscribed: false, nil)
-            return try await present()
-        }
+        _ = try await waiting(for: identity, call) { try await end(of: $0, within: limit, isSubscribed: false, nil) }
+        return try await present()
     }
 
     package func record(_ identity: JobIdentity) async throws -> JobRecord? {

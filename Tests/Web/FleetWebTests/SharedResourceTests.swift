@@ -223,9 +223,7 @@ struct SharedResourceTests {
                 func residentBytesAfterRequest() async throws -> Int {
                     let request = Server.request("GET /openapi.json", as: nil, "Connection: close\r\n")
                     #expect(try await RawHTTP.exchange(request, port: port).status == 200)
-                    let status = try String(contentsOfFile: "/proc/\(process.processID)/status", encoding: .utf8)
-                    let line = try #require(status.split(separator: "\n").first { $0.hasPrefix("VmRSS:") })
-                    return try #require(Int(String(line.filter(\.isNumber)))) << 10
+                    return try Self.residentBytes(of: "\(process.processID)")
                 }
                 let before = try await residentBytesAfterRequest()
                 let flood = Array(
@@ -245,6 +243,35 @@ struct SharedResourceTests {
                 for socket in strangers { socket.shutdown() }
             }
         }
+    }
+
+    @Test("Requests that wait for a large job do not keep it in memory")
+    func waitsForLargeJob() async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            let job = workJSON("large", String(repeating: "x", count: 1_000_000), #", "delay_ms": 3600000"#)
+            try #require(try await web.post(job).status == 202)
+            let (process, port) = ("\(web.servers[0].process.processID)", web.port)
+            let before = try Self.residentBytes(of: process)
+            let head = "GET /v1/jobs/test/large?wait=60 HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer \(HTTPFleet.token)"
+            let waits = try await onThread {
+                try (1...100).map { _ in
+                    let socket = try LoopbackSocket.connected(to: port)
+                    try socket.send(Array("\(head)\r\n\r\n".utf8))
+                    return socket
+                }
+            }
+            defer { for socket in waits { socket.shutdown() } }
+            // On a slow machine, the first can end before the last begins.
+            try await eventually("all to wait") { try await web.count("waiter") == 100 || !waits.answered.isEmpty }
+            let after = try Self.residentBytes(of: process)
+            #expect(after - before < 80 << 20 || !waits.answered.isEmpty)
+        }
+    }
+
+    private static func residentBytes(of process: String) throws -> Int {
+        let status = try String(contentsOfFile: "/proc/\(process)/status", encoding: .utf8)
+        let line = try #require(status.split(separator: "\n").first { $0.hasPrefix("VmRSS:") })
+        return try #require(Int(String(line.filter(\.isNumber)))) << 10
     }
 
     @Test("Unread responses cost their client its older connections, and nobody else")
