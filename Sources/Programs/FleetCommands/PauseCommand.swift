@@ -14,14 +14,16 @@ struct PauseCommand: AsyncParsableCommand {
             """)
 
     @OptionGroup var settings: SettingsOptions
-    @Argument(help: "A type, a subsystem, or 'all' for the whole fleet. Leave it out to list what is paused.")
+    @Argument(
+        help: "A type, a subsystem, or 'all' for the whole fleet. With 'list' or nothing, it lists what is paused.")
     var scope: String?
     @Option(name: .long, help: "The reason; it is shown with the pause.")
     var reason: String?
     @Flag(name: .long, help: "Print JSON.")
     var json = false
 
-    func validate() throws {
+    mutating func validate() throws {
+        if scope == "list" { scope = nil }
         if scope == nil, reason != nil { throw ValidationError("--reason needs a type, a subsystem or 'all'") }
     }
 

@@ -55,7 +55,7 @@ struct PauseTests {
             try await fleet.enqueue([try Job(Other(text: "b"), key: "other", replyTo: "reply")])
             #expect(try await fleet.mailbox.reply("other").outcome == "succeeded")
             #expect(recorder.runs.count == early)
-            let list = try await gaia(fleet, "pause")
+            let list = try await gaia(fleet, "pause", "list")
             #expect(list.1.contains("test.work.v1") && list.1.contains("a faulty release"), "\(list.1)")
             #expect(try await gaia(fleet, "resume", Work.type.name).0 == 0)
             for key in keys { #expect(try await fleet.mailbox.reply(key).attempt == 1) }

@@ -39,7 +39,7 @@ struct JWTTests {
         }
         let wrong: [[String: String?]] = [
             ["sub": nil], ["sub": #""a b""#], ["sub": #""token:a:0""#], ["sub": #""user:ada""#], ["sub": "7"],
-            ["exp": nil],
+            ["exp": nil], ["exp": "1e30"],
             ["exp": #""4102444800""#], ["aud": nil],
             ["aud": #""shop""#], ["iss": nil], ["iss": #""other""#], ["nbf": "4102444000"], ["iat": "4102444000"],
         ]
