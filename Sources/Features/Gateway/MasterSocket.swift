@@ -31,9 +31,12 @@ struct MasterSocket {
             connection = try await ClientBootstrap(group: MultiThreadedEventLoopGroup.singleton)
                 .connect(unixDomainSocketPath: path) { channel in
                     channel.eventLoop.makeCompletedFuture {
-                        try NIOAsyncChannel<ByteBuffer, ByteBuffer>(
+                        let wrapped = try NIOAsyncChannel<ByteBuffer, ByteBuffer>(
                             wrappingChannelSynchronously: channel,
                             configuration: .init(isOutboundHalfClosureEnabled: true))
+                        // If connecting fails, it must not be released before its channel is closed. NIO would end the process.
+                        channel.closeFuture.whenComplete { _ in withExtendedLifetime(wrapped) {} }
+                        return wrapped
                     }
                 }
         } catch {

@@ -105,10 +105,26 @@ final class ConnectionTable: Sendable {
 
 /// Puts each new connection into a ``ConnectionTable``.
 struct CountedChannel<Base: ServerChildChannel>: ServerChildChannel {
+    /// A server that ends drops the connections that it has accepted and not yet served. This closes them.
+    final class Accepted: ServerChildChannelValue {
+        let value: Base.Value
+        let isServed = Atomic(false)
+
+        var channel: any Channel { value.channel }
+
+        init(_ value: Base.Value) {
+            self.value = value
+            // NIO ends the process if an NIOAsyncChannel is released while its channel is open.
+            value.channel.closeFuture.whenComplete { _ in withExtendedLifetime(value) {} }
+        }
+
+        deinit { if !isServed.load(ordering: .relaxed) { channel.close(promise: nil) } }
+    }
+
     let base: Base
     let table: ConnectionTable
 
-    func setup(channel: any Channel, logger: Logger) -> EventLoopFuture<Base.Value> {
+    func setup(channel: any Channel, logger: Logger) -> EventLoopFuture<Accepted> {
         channel.eventLoop.makeCompletedFuture {
             // By default each connection can keep four buffers of 64 KiB.
             let buffers = AdaptiveRecvByteBufferAllocator(minimum: 64, initial: 2_048, maximum: 16 << 10)
@@ -116,10 +132,13 @@ struct CountedChannel<Base: ServerChildChannel>: ServerChildChannel {
             try channel.syncOptions?.setOption(.maxMessagesPerRead, value: 1)
             try channel.pipeline.syncOperations.addHandler(Connection(ObjectIdentifier(channel), in: table))
             table.add(channel)
-        }.flatMap { base.setup(channel: channel, logger: logger) }
+        }.flatMap { base.setup(channel: channel, logger: logger) }.map(Accepted.init)
     }
 
-    func handle(value: Base.Value, logger: Logger) async { await base.handle(value: value, logger: logger) }
+    func handle(value accepted: Accepted, logger: Logger) async {
+        accepted.isServed.store(true, ordering: .relaxed)
+        await base.handle(value: accepted.value, logger: logger)
+    }
 }
 
 /// Links a channel to its entry in the table, and notices when the client disconnects.

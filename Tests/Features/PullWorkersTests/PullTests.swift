@@ -293,7 +293,7 @@ struct PullTests {
             #expect(refused.isProblem(401) && refused.header("Access-Control-Allow-Origin") == "*")
             let heir = PullFleet(web: web, secret: try await web.addToken("one", "work:demo@w"))
             #expect(try await heir.post(renew, body).isProblem(404))
-            #expect(try await heir.post("", #"{"name": "w", "host": "here"}"#).isProblem(409, "another token"))
+            #expect(try await heir.register("w").id != worker.id)
 
             let user = try await PullFleet(web: web, secret: HTTPFleet.jwt("ada", "work:demo")).register("ada")
             try await all.enqueue("k")

@@ -194,6 +194,27 @@ struct SharedResourceTests {
         for socket in hasty + [patient] { socket.shutdown() }
     }
 
+    @Test("A server that ends while clients connect closes all their connections")
+    func endsWhileAccepting() async throws {
+        for _ in 1...20 {
+            let port = ObservedValue<Int?>(nil)
+            let listener = Listener(
+                address: HTTPAddress(host: "127.0.0.1", port: 0), connectionsMax: 1_000, idleTimeout: noTimeLimit,
+                name: "test", logger: testLogger)
+            let responder = CallbackResponder<BasicRequestContext> { _, _ in Response(status: .ok) }
+            let serving = Task {
+                try await listener.serve(responder, onReady: { bound in port.update { $0 = bound.port } })
+            }
+            let bound = try await port.wait(for: "it to listen") { $0 != nil }
+            let clients = try await onThread {
+                defer { serving.cancel() }
+                return try (1...50).map { _ in try LoopbackSocket.connected(to: UInt16(bound ?? 0)) }
+            }
+            _ = await serving.result
+            try await eventually("all to be closed") { clients.answered.count == clients.count }
+        }
+    }
+
     @Test("A connection holds one request at a time, and no flood of tiny chunks")
     func pipelining() async throws {
         try await Server.use { _ in

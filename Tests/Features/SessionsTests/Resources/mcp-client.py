@@ -11,8 +11,8 @@ GAIA = os.path.abspath(sys.argv[1])
 ENVIRONMENT = {"GAIA_" + name: os.getenv("GAIA_TEST_WEB_" + name, "") for name in ("URL", "TOKEN")}
 
 
-async def gaia(*arguments, status=0):
-    process = await asyncio.create_subprocess_exec(GAIA, *arguments, stdin=PIPE, stdout=PIPE, stderr=STDOUT)
+async def gaia(*arguments, status=0, env=None):
+    process = await asyncio.create_subprocess_exec(GAIA, *arguments, stdin=PIPE, stdout=PIPE, stderr=STDOUT, env=env)
     output = (await process.communicate())[0].decode()
     assert process.returncode == status, (arguments, process.returncode, output)
     return output
@@ -152,7 +152,8 @@ async def restarts():
     async with session() as a:
         await a.take()
         await a("report_progress", id="session/one", note="half done")
-        assert "choose another --name" in await gaia("mcp", "--name", (await sessions())[0]["name"], status=65)
+        taken = (await sessions())[0]["name"]
+        assert "choose another --name" in await gaia("mcp", "--name", taken, status=65, env=ENVIRONMENT)
         os.kill(a.pid, signal.SIGKILL)
     async with session() as a:
         task = await a.take("You already have")
