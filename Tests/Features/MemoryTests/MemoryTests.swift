@@ -174,7 +174,8 @@ struct MemoryTests {
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 _ = try await programs.serve("worker", "worker", ["GAIA_WORKER_SUBSYSTEMS": "memory,usability"])
                 try await fleet.store.pool.withConnection { session in
-                    try await session.script("begin; lock table gaia.memory_user")
+                    try await session.script(
+                        "begin; lock table gaia.memory_user; savepoint s; lock table usability.rating")
                     let query = Array(#"{"user": "ada", "query": "cat"}"#.utf8)
                     try await fleet.enqueue(
                         (1...4).map {
@@ -183,13 +184,19 @@ struct MemoryTests {
                     let waiters = PostgresStatement(
                         name: "waiters",
                         sql: """
-                            select from pg_locks where not granted and relation = 'gaia.memory_user'::regclass
+                            select from pg_locks
+                            where not granted and relation in ('gaia.memory_user'::regclass, 'usability.rating'::regclass)
                             and database = (select oid from pg_database where datname = current_database())
                             """)
                     try await eventually("three searches to wait") { try await session.execute(waiters).count == 3 }
                     let rating =
                         #"{"app": "maths", "class": "7b", "learner": "u17", "lesson": "fractions", "rating": 2}"#
                     try await fleet.enqueue([Job(type: "usability.rate.v1", key: "other", payload: Array(rating.utf8))])
+                    // Its result alone proves nothing: it would also come after the searches have timed out.
+                    try await eventually("the rating to have a fourth connection") {
+                        try await session.execute(waiters).count == 4
+                    }
+                    try await session.script("rollback to s")
                     #expect(try await fleet.mailbox.result(of: "other").outcome == "succeeded")
                     try await session.script("rollback")
                 }
