@@ -96,7 +96,7 @@ package enum JWT {
     private static func time(_ claims: RawJSON, _ name: String) throws(Problem) -> Double? {
         // A proxy cannot tell other values, such as null, from a missing claim.
         guard let value = claims[name], value.string != nil || Double(value.text) != nil else { return nil }
-        // The gateway cannot read larger numbers.
+        // A proxy cannot read larger numbers.
         guard let seconds = Double(value.text), abs(seconds) < 0x1p56 else {
             throw .invalidToken("the claim '\(name)' must be a number: seconds since 1970")
         }
