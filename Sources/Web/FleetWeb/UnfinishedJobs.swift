@@ -17,7 +17,7 @@ package final class UnfinishedJobs: Sendable {
     }
 
     private struct State {
-        /// By owner: the last count, and what this process has noted since.
+        /// The last count, plus what this process has noted since. The key is the hash of the principal, in hexadecimal.
         var weights: [String: Int] = [:]
         var unstored: [Note] = []
     }
@@ -28,9 +28,9 @@ package final class UnfinishedJobs: Sendable {
     private let state = Mutex(State())
     private let due = AsyncSignal()
 
-    /// A job counts once more for each such part of its payload.
+    /// Each 10 KiB of a payload count as one more job.
     private static let unitBytes = 10 << 10
-    /// Each entry of `after` is a row, and counts like so many bytes.
+    /// Each entry of `after` needs a row in the ledger, so it counts as 1 KiB of payload.
     private static let upstreamBytes = 1 << 10
     /// The count runs after this time or this many notes, and when a principal has half of its bound.
     private static let period: Duration = .seconds(60)
@@ -41,7 +41,7 @@ package final class UnfinishedJobs: Sendable {
         (self.store, self.perToken, self.logger) = (store, perToken, logger)
     }
 
-    /// Call it before a request adds something. So the requests in progress can exceed the bound.
+    /// Call it before a request adds something. It reserves nothing, so concurrent requests can exceed the bound.
     ///
     /// - Parameter toCancel: doubles the bound, so that a caller can cancel all the jobs that it has in queues.
     package func requireRoom(for caller: Caller, toCancel: Bool = false) throws(Problem) {

@@ -23,7 +23,7 @@ extension Features {
         // A schedule replaces any other with its name, and outlives the token.
         if document.cron != nil { try caller.require(.operate) }
         if type == NoopParameters.type {
-            // It could use up any limit of the fleet, and so stop the jobs of others.
+            // A no-op job with `limit` or `permit` could use up any limit of the fleet, and so stop the jobs of others.
             let payload = RawJSON(unchecked: document.payload)
             if payload["limit"] != nil || payload["permit"] != nil { try caller.require(.operate) }
         }

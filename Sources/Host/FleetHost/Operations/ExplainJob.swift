@@ -91,7 +91,7 @@ private struct JobFinder {
     private func deadLetters() async throws -> ExplainJob.Answer {
         let found: DeadLetters
         do {
-            // A command's role may be unable to write, and so to take a turn.
+            // A command does not take the lock, because its database role may be read-only.
             found =
                 try await context.caller == nil
                 ? readDeadLetters() : DeadLetters.takeTurn(context.store) { _ in try await readDeadLetters() }

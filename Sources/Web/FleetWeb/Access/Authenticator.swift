@@ -152,7 +152,7 @@ package final class Authenticator: Sendable {
 
     /// Creates a secret for a cookie. It ends with the token that the caller has sent, and works only for ``caller(session:)``.
     ///
-    /// The ledger must not name users. So the session of a JWT is `SECRET.KEY.CLAIMS`, and the stored hash vouches for the claims.
+    /// The ledger must not name users. So the session of a JWT is `SECRET.KEY.CLAIMS`, and the stored hash protects the claims.
     package func beginSession(of caller: Caller, token: String, lifetime: Duration) async throws -> String {
         var session = AccessSecret.random()
         var (statement, owner) = (SQL.sessionAdd, AccessSecret.hash(token))

@@ -106,12 +106,12 @@ package final class JWTKeys: Sendable {
         secretFingerprints = secrets.map { Self.fingerprint(Array($0.utf8)) }
     }
 
-    /// Names a key, and tells no more about a secret than a signature does.
+    /// Identifies a key. It is an HMAC, so it reveals no more about a secret than a signature does.
     private static func fingerprint(_ key: [UInt8]) -> String {
         Digest.hexadecimal(Digest.hmac(of: Array("fingerprint".utf8), key: key).prefix(8))
     }
 
-    /// Of all keys that are valid now.
+    /// The fingerprints of all keys that are valid now.
     var fingerprints: [String] { secretFingerprints + publicKeys.map(\.fingerprint) }
 
     /// Empty until ``run()`` has read them. They stay while their server is away.
