@@ -24,13 +24,19 @@ public struct Job: Sendable, Equatable {
     public var backoff: Backoff?
     /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
     public var isUrgent = false
+    /// From -100 to 100. Of the waiting jobs of a subsystem, those with the highest priority start first. Any value but 0 needs a
+    /// subsystem in the mode `fair`.
+    public var priority = 0
+    /// The jobs of a group run one at a time, in the order of their arrival. It needs a subsystem in the mode `fair`.
+    public var group: JobGroup?
     /// The name of the program that publishes the job.
     public var producer: String?
 
     package init(
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil, traceparent: String? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
-        backoff: Backoff? = nil, isUrgent: Bool = false, producer: String? = nil
+        backoff: Backoff? = nil, isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil,
+        producer: String? = nil
     ) {
         self.type = type
         self.key = key
@@ -43,6 +49,8 @@ public struct Job: Sendable, Equatable {
         self.attemptsMax = attemptsMax
         self.backoff = backoff
         self.isUrgent = isUrgent
+        self.priority = priority
+        self.group = group
         self.producer = producer
     }
 
@@ -60,6 +68,9 @@ public struct Job: Sendable, Equatable {
 
     /// Subsystem and key. They identify the job in the whole fleet.
     public var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
+
+    /// Whether the job has an option that only the mode `fair` can give.
+    package var needsBacklog: Bool { priority != 0 || group != nil }
 }
 
 /// The final result of a job, as published in a result message.

@@ -96,6 +96,22 @@ language sql stable as $$
         'at', gaia.time_text(now()))
 $$;
 
+-- Whether an epoch has not ended.
+create or replace function gaia.epoch_lives(the_worker bigint, the_epoch integer) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (select from gaia.worker w where w.id = the_worker and w.epoch = the_epoch and w.state <> 'gone');
+end $$;
+
+-- Whether a job can start: it is queued, it is due, or its worker was lost.
+create or replace function gaia.is_takeable(j gaia.job) returns boolean
+language sql stable as $$
+    select j.payload_hash is not null and case j.state
+        when 'queued' then true
+        when 'running' then not gaia.epoch_lives(j.worker, j.epoch)
+        else j.finished_at is null and j.not_before <= now() end
+$$;
+
 -- Whether a worker has begun another epoch after this one.
 create or replace function gaia.has_survived(the_worker bigint, the_epoch integer) returns boolean
 language sql stable as $$
