@@ -10,7 +10,7 @@ import Synchronization
 /// ```
 ///
 /// A `JobRunner` runs a job until it has ended. It calls the same code as a worker to decode the payload, to classify errors and to
-/// decide about retries. It skips the pauses between attempts, but counts them in the job's age.
+/// decide about retries. It skips the pauses between attempts, but counts them in the job's age. A job waits for a limit in real time.
 ///
 /// ```swift
 /// let run = try await JobRunner([greet]).run(Greet(name: "Ada"))
@@ -21,6 +21,10 @@ public struct JobRunner: Sendable {
     private let timeout: Duration?
     private let locks: any JobLocks
     private let limits: any JobLimits
+
+    /// How often a job can wait for a limit, and how long each time.
+    private static let limitWaitsMax = 100
+    private static let limitPauseMax: Duration = .seconds(5)
 
     /// Creates a runner for these handlers.
     ///
@@ -43,7 +47,8 @@ public struct JobRunner: Sendable {
     ///   - key: the idempotency key that the handler sees.
     ///   - options: the job's deadline, attempts, backoff and subject.
     ///   - upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
-    /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`.
+    /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`. `LimitError` if
+    ///   the job would wait for a limit for more than five seconds, or a hundred times.
     public func run<Parameters: JobParameters>(
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
         upstream: [UpstreamResult] = []
@@ -64,7 +69,7 @@ public struct JobRunner: Sendable {
         // A fixed seed gives the same jitter in each run of a test.
         var random = SplitMix64(seed: 1)
         var (attempt, age, settlements) = (1, Duration.zero, [Settlement]())
-        // This ends, because each round uses an attempt or makes the job older.
+        // This ends, because each round uses an attempt, makes the job older, or counts as a wait for a limit.
         while true {
             let context = JobContext(
                 type: job.type, key: job.key, attempt: attempt, token: Int64(settlements.count + 1),
@@ -83,6 +88,14 @@ public struct JobRunner: Sendable {
             case .retry(_, let delay, let spendsAttempt):
                 (attempt, age) = (attempt + (spendsAttempt ? 1 : 0), age + delay)
             case .snooze(let delay): age += delay
+            case .awaitLimit(let wait):
+                // Limits run in real time, so this pause cannot be skipped.
+                guard settlements.count(where: { $0.state == .queued }) < Self.limitWaitsMax,
+                    wait.pause <= Self.limitPauseMax
+                else {
+                    throw LimitError.busy(name: wait.name, retryAfter: wait.pause, units: wait.units)
+                }
+                try await Task.sleep(for: wait.pause)
             case .succeed(let text): output = text
             case .discard, .cancel, .markIndeterminate, .handBack: break
             }

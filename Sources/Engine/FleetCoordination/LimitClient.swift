@@ -69,8 +69,10 @@ package final class LimitClient: JobLimits {
             if isLow { unitsSignal.notify() }
         case .failed(let error): throw error
         case .wait:
-            _ = try await wait {
-                $0.spend(Double(units), of: name, within: limit, as: $1, now: .now)
+            do {
+                _ = try await wait { $0.spend(Double(units), of: name, within: limit, as: $1, now: .now) }
+            } catch LimitError.busy(_, let pause, _) {
+                throw LimitError.busy(name: name, retryAfter: pause, units: units)
             }
         }
     }

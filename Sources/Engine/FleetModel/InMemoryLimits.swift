@@ -52,7 +52,7 @@ public final class InMemoryLimits: JobLimits {
 
     /// Takes units of a rate, and waits for them in real time.
     public func spend(_ units: Int, of name: String, within limit: Duration) async throws {
-        try await wait(for: name, within: limit) { state, now in
+        try await wait(for: name, units: units, within: limit) { state, now in
             if let pause = state.buckets[name]?.take(Double(units), now: now) { return pause }
             state.spent[name, default: 0] += units
             return nil
@@ -89,7 +89,7 @@ public final class InMemoryLimits: JobLimits {
 
     /// - Parameter attempt: takes what is needed and returns nil, or returns how long to wait before the next try.
     private func wait(
-        for name: String, within limit: Duration,
+        for name: String, units: Int = 1, within limit: Duration,
         _ attempt: (inout sending State, ContinuousClock.Instant) -> Duration?
     ) async throws {
         let end = ContinuousClock.now + limit
@@ -103,7 +103,7 @@ public final class InMemoryLimits: JobLimits {
                 return attempt(&state, now)
             }
             guard let pause else { return }
-            guard now + pause <= end else { throw LimitError.busy(name: name, retryAfter: pause) }
+            guard now + pause <= end else { throw LimitError.busy(name: name, retryAfter: pause, units: units) }
             try await Task.sleep(for: pause)
         }
     }

@@ -199,7 +199,11 @@ public struct JobDefinition: Sendable {
         package let isRepeatable: Bool
         fileprivate let run: @Sendable (JobContext) async throws -> String
 
-        package func callAsFunction(_ context: JobContext) async throws -> String { try await run(context) }
+        package func callAsFunction(_ context: JobContext) async throws -> String {
+            if isRepeatable { return try await run(context) }
+            // A `LimitError` would make this job indeterminate.
+            return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await run(context) }
+        }
 
         /// Turns an error that the handler threw into a failure. A `JobFailure` is used as it is. If the job is not repeatable,
         /// any other error means that nobody knows whether the job took effect.

@@ -34,6 +34,8 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     public let code: String
     /// What happened, for people. It is stored and published, so it must not contain secrets.
     public let message: String
+    /// If this is set, nothing has failed: the job waits for a limit.
+    package private(set) var limitWait: LimitWait?
 
     /// The longest message, in Unicode code points. Longer ones are cut.
     package static let messageCharactersMax = 2_000
@@ -45,6 +47,12 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
         self.kind = kind
         self.code = code.isEmpty ? "error" : code.repaired(lengthMax: Self.codeCharactersMax)
         self.message = message.repaired(lengthMax: Self.messageCharactersMax)
+    }
+
+    /// Makes the job wait for a limit. If the ledger cannot store the name, the job is retried after the pause.
+    package init(_ wait: LimitWait, code: String, message: String) {
+        self.init(.throttled(retryAfter: wait.pause), code: code, message: message)
+        if LimitBound.isName(wait.name) { limitWait = wait }
     }
 
     /// What went wrong, for people.

@@ -11,7 +11,7 @@ public protocol JobLimits: Sendable {
     /// - Parameters:
     ///   - units: how many to take.
     ///   - name: the limit, such as `api.host.example.org` or `network.bytes`.
-    ///   - limit: how long to wait at most. With zero, it does not wait.
+    ///   - limit: how long to wait at most. The job keeps its slot meanwhile. With zero, it does not wait.
     /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
     func spend(_ units: Int, of name: String, within limit: Duration) async throws
 
@@ -43,39 +43,57 @@ public struct LimitPermit: Sendable, Hashable {
     }
 }
 
-/// A limit could not be used. If the handler does not catch this error, the job is retried later and uses no attempt. A job that
-/// is not repeatable becomes `indeterminate` instead, because the handler may have done something before. If it has not, catch the
-/// error and throw its ``failure``.
+/// A limit could not be used. If the handler does not catch this error, the job leaves its slot and waits for the limit. That uses no
+/// attempt and records no error. Then the handler runs again from its start.
+///
+/// A job that is not repeatable becomes `indeterminate` instead, because the handler may have done something before. If it has not,
+/// catch the error and throw its ``failure``.
 public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
-    /// The wait would have been too long. Try again after about this time.
-    case busy(name: String, retryAfter: Duration)
+    /// The wait for these units, or for a permit, would have been too long. Try again after about this time.
+    case busy(name: String, retryAfter: Duration, units: Int = 1)
     /// The limit is closed. It opens again after this time.
     case closed(name: String, reopens: Duration)
-    /// The database did not answer in time.
+    /// The database did not answer in time. The job is retried after a pause, and uses no attempt.
     case unavailable(name: String, reason: String)
 
     /// What went wrong, for people.
     public var description: String {
         switch self {
-        case .busy(let name, let pause): "the limit '\(name)' is used up for another \(pause)"
+        case .busy(let name, let pause, _): "the limit '\(name)' is used up for another \(pause)"
         case .closed(let name, let pause): "the limit '\(name)' is closed for the whole fleet for another \(pause)"
         case .unavailable(let name, let reason): "the limit '\(name)' could not be checked: \(reason)"
         }
     }
 
-    /// The failure to record if a handler throws this error.
+    /// The failure that makes a job wait for the limit, even if the job is not repeatable.
     public var failure: JobFailure {
-        func later(_ pause: Duration, _ code: String) -> JobFailure {
-            // Jitter, so that the waiting jobs do not all come back at the same moment.
+        switch self {
+        case .busy(let name, let pause, let units):
+            JobFailure(LimitWait(name: name, units: units, pause: pause), code: "limit.busy", message: description)
+        case .closed(let name, let pause):
+            JobFailure(LimitWait(name: name, pause: pause), code: "limit.closed", message: description)
+        case .unavailable:
+            // Jitter, so that the jobs do not all come back at the same moment.
             JobFailure(
-                .throttled(retryAfter: max(.milliseconds(100), pause) * Double.random(in: 1...1.25)), code: code,
+                .throttled(retryAfter: .seconds(Double.random(in: 1...1.25))), code: "limit.unavailable",
                 message: description)
         }
-        return switch self {
-        case .busy(_, let pause): later(pause, "limit.busy")
-        case .closed(_, let pause): later(pause, "limit.closed")
-        case .unavailable: later(.seconds(1), "limit.unavailable")
-        }
+    }
+}
+
+/// What a job waits for after it has left its slot.
+public struct LimitWait: Sendable, Equatable {
+    /// The name of the limit.
+    public let name: String
+    /// How many units of the limit's rate the job needs.
+    public let units: Int
+    /// When the limit was expected to have room again. The job starts earlier if it has.
+    public let pause: Duration
+
+    package init(name: String, units: Int = 1, pause: Duration) {
+        self.name = name
+        self.units = units
+        self.pause = min(max(pause, LimitBound.waitShort), LimitBound.closeMax)
     }
 }
 
@@ -83,8 +101,12 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
 package enum LimitBound {
     /// The longest name in bytes.
     package static let nameBytesMax = 200
-    /// How long built-in jobs wait. It is short because a waiting job occupies a slot: it is better to retry later.
-    package static let waitDefault: Duration = .seconds(5)
+    /// How long a job waits in its slot if it loses nothing by leaving it.
+    package static let waitShort: Duration = .milliseconds(100)
+    /// How long a job waits in its slot if it cannot simply start again.
+    package static let waitLong: Duration = .seconds(30)
+    /// How long this task waits if it does not say.
+    @TaskLocal package static var waitDefault = waitShort
     /// The longest time for which a limit can be closed.
     package static let closeMax: Duration = .seconds(24 * 60 * 60)
 
@@ -97,14 +119,22 @@ package enum LimitBound {
 }
 
 extension JobLimits {
-    /// Takes a permit, runs `body`, and returns the permit. It waits for the permit for at most `limit`.
+    /// Takes units of a rate. It waits for at most 100 ms, or for 30 s in a job that is not repeatable.
+    ///
+    /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
+    public func spend(_ units: Int, of name: String) async throws {
+        try await spend(units, of: name, within: LimitBound.waitDefault)
+    }
+
+    /// Takes a permit, runs `body`, and returns the permit. It waits for the permit for at most `limit`. The default is 100 ms, or 30 s
+    /// in a job that is not repeatable.
     ///
     /// - Throws: what `body` throws, ``LimitError``, or `CancellationError`.
     public func withPermit<Value>(
-        _ name: String, within limit: Duration = .seconds(5), isolation: isolated (any Actor)? = #isolation,
+        _ name: String, within limit: Duration? = nil, isolation: isolated (any Actor)? = #isolation,
         _ body: () async throws -> Value
     ) async throws -> Value {
-        let permit = try await enter(name, within: limit)
+        let permit = try await enter(name, within: limit ?? LimitBound.waitDefault)
         defer { leave(permit) }
         return try await body()
     }

@@ -38,7 +38,7 @@ package struct NoopParameters: JobParameters {
         NoopParameters.self, summary: "does nothing; for tests and benchmarks", timeout: .seconds(900)
     ) { (parameters: NoopParameters, context: JobContext) async throws -> Void in
         if let limit = parameters.limit {
-            try await context.limits.spend(1, of: limit, within: LimitBound.waitDefault)
+            try await context.limits.spend(1, of: limit)
         }
         guard let permit = parameters.permit else { return try await parameters.sleep() }
         try await context.limits.withPermit(permit) { try await parameters.sleep() }

@@ -2,6 +2,7 @@
 package enum Outcome: Sendable {
     /// The handler returned. The output is JSON text.
     case succeeded(output: String)
+    /// The handler threw an error. With a ``JobFailure/limitWait`` the job only waits for a limit.
     case failed(JobFailure)
     /// The handler threw a ``JobSnooze``. Nothing has failed, and no attempt is used.
     case snoozed(JobSnooze)
@@ -39,6 +40,8 @@ public enum Settlement: Sendable, Equatable {
     case markIndeterminate(JobFailure)
     /// Return the job to the queue at once.
     case handBack
+    /// A limit is used up or closed. The job waits for it in the backlog. No attempt is used, and no error is recorded.
+    case awaitLimit(LimitWait)
 
     /// The shortest pause after throttling or a snooze, even if a shorter one was requested. Neither uses an attempt, so without
     /// a pause the job could run in an endless loop.
@@ -92,7 +95,10 @@ public enum Settlement: Sendable, Equatable {
             switch failure.kind {
             case .permanent: self = .discard(failure)
             case .unsafe: self = .markIndeterminate(failure)
-            case .throttled(let pause): self = again(failure, after: bounded(pause), spendsAttempt: false)
+            case .throttled(let pause):
+                self =
+                    failure.limitWait.map { .awaitLimit($0) }
+                    ?? again(failure, after: bounded(pause), spendsAttempt: false)
             case .transient:
                 self =
                     attempt >= attemptsMax
@@ -108,7 +114,7 @@ public enum Settlement: Sendable, Equatable {
         switch self {
         case .retry(let failure, _, _), .discard(let failure), .cancel(let failure), .markIndeterminate(let failure):
             failure
-        case .succeed, .snooze, .handBack: nil
+        case .succeed, .snooze, .handBack, .awaitLimit: nil
         }
     }
 
@@ -121,7 +127,7 @@ public enum Settlement: Sendable, Equatable {
         case .discard: .discarded
         case .cancel: .cancelled
         case .markIndeterminate: .indeterminate
-        case .handBack: .queued
+        case .handBack, .awaitLimit: .queued
         }
     }
 }

@@ -64,10 +64,11 @@ extension FleetStore {
         let subsystems = PostgresValue.textArray(completions.map { $0.identity.subsystem })
         let keys = PostgresValue.textArray(completions.map { $0.identity.key })
 
-        let results = try await lockingJobs([
-            (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
-            (SQL.waiters, [subsystems, keys]),
-        ])
+        let results = try await lockingJobs(
+            [
+                (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
+                (SQL.waiters, [subsystems, keys]),
+            ] + Self.awaitingLimits(completions))
         var waiters: [JobIdentity: [Waiter]] = [:]
         for row in results[1] {
             let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
@@ -151,6 +152,20 @@ extension FleetStore {
             ])
     }
 
+    /// The statement that makes jobs wait for their limits, if any of them does. It must follow the completion, in its transaction.
+    package static func awaitingLimits(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
+        let waits = completions.compactMap { completion -> (job: JobIdentity, wait: LimitWait)? in
+            if case .awaitLimit(let wait) = completion.settlement { (completion.identity, wait) } else { nil }
+        }
+        if waits.isEmpty { return [] }
+        let values: [PostgresValue] = [
+            .textArray(waits.map(\.job.subsystem)), .textArray(waits.map(\.job.key)),
+            .textArray(waits.map(\.wait.name)),
+            .int64Array(waits.map { Int64($0.wait.units) }), .int64Array(waits.map(\.wait.pause.milliseconds)),
+        ]
+        return [(SQL.awaitLimits, values)]
+    }
+
     /// For a transaction that does more than complete jobs. It takes ``completeArguments(_:_:_:_:)``.
     package static let completeStatement = SQL.complete
 
@@ -169,7 +184,7 @@ extension FleetStore {
                 (failure, delay, spent) = (error, pause.milliseconds, spendsAttempt)
             case .snooze(let pause): (delay, spent) = (pause.milliseconds, false)
             case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
-            case .handBack: spent = false
+            case .handBack, .awaitLimit: spent = false
             }
             outputs.append(output)
             errors.append(failure?.document(attempt: completion.attempt, worker: worker))

@@ -23,7 +23,7 @@ package final class JobMetrics: Sendable {
     }
 
     enum Outcome: String, CaseIterable {
-        case succeeded, retried, snoozed, discarded, cancelled, indeterminate, fenced
+        case succeeded, retried, snoozed, discarded, cancelled, indeterminate, fenced, limited
         case handedBack = "handed-back"
 
         init(_ settlement: Settlement) {
@@ -36,6 +36,7 @@ package final class JobMetrics: Sendable {
                 case .cancel: .cancelled
                 case .markIndeterminate: .indeterminate
                 case .handBack: .handedBack
+                case .awaitLimit: .limited
                 }
         }
     }
@@ -71,7 +72,7 @@ package final class JobMetrics: Sendable {
                 switch outcome {
                 case .succeeded, .cancelled, .discarded, .indeterminate: report.counters.ended += 1
                 case .retried: report.counters.retried += 1
-                case .snoozed, .fenced, .handedBack: break
+                case .snoozed, .fenced, .handedBack, .limited: break
                 }
                 if outcome == .discarded || outcome == .indeterminate { report.counters.failed += 1 }
                 if outcome == .succeeded { report.lastSuccess = .now }

@@ -229,7 +229,7 @@ extension Worker {
             logger.warning(
                 "indeterminate: \(identity), decide with gaia job resolve: \(failure.code)",
                 metadata: metadata())
-        case .handBack: break
+        case .handBack, .awaitLimit: break
         }
     }
 }

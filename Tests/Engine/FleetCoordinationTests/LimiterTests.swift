@@ -85,7 +85,7 @@ struct RateLimiterTests {
     func refusals() throws {
         let time = Time()
         var line = line(time)
-        guard case .busy(_, let pause) = line.wait(1, units: 120, within: .seconds(1), now: time(0)) else {
+        guard case .busy(_, let pause, _) = line.wait(1, units: 120, within: .seconds(1), now: time(0)) else {
             Issue.record("at most 110 units can become available in a second")
             return
         }

@@ -61,7 +61,7 @@ extension LedgerModel {
         if !spendsAttempt(settlement) { row.attempt -= 1 }
         switch settlement {
         case .retry, .discard, .cancel, .markIndeterminate: row.noteError()
-        case .succeed, .snooze, .handBack: break
+        case .succeed, .snooze, .handBack, .awaitLimit: break
         }
         return row
     }
@@ -69,14 +69,14 @@ extension LedgerModel {
     private func delay(_ settlement: Settlement) -> Int64? {
         switch settlement {
         case .retry(_, let delay, _), .snooze(let delay): delay.milliseconds
-        case .succeed, .discard, .cancel, .markIndeterminate, .handBack: nil
+        case .succeed, .discard, .cancel, .markIndeterminate, .handBack, .awaitLimit: nil
         }
     }
 
     private func spendsAttempt(_ settlement: Settlement) -> Bool {
         switch settlement {
         case .retry(_, _, let spendsAttempt): spendsAttempt || mutants.contains(.throttleSpendsAttempt)
-        case .snooze, .handBack: mutants.contains(.handBackSpendsAttempt)
+        case .snooze, .handBack, .awaitLimit: mutants.contains(.handBackSpendsAttempt)
         case .succeed, .discard, .cancel, .markIndeterminate: true
         }
     }

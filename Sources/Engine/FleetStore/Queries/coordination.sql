@@ -121,3 +121,20 @@ left join bucket b on b.name = k.name
 left join gaia.limit_closed c on c.name = k.name
 order by r.name is null, k.name
 limit $1;
+
+-- name: awaitLimits
+-- Makes jobs wait for limits in the backlog. Only jobs that this transaction has completed count, so a fenced or repeated completion
+-- changes nothing. $1 subsystems, $2 keys, $3 names of limits, $4 units, $5 pauses in ms
+select gaia.await_limits(w.subsystem, w.keys, w.names, w.units, w.pauses)
+from (
+    select n.subsystem, array_agg(n.key) as keys, array_agg(n.name) as names, array_agg(n.units::float8) as units,
+        array_agg(n.pause_ms * interval '1 millisecond') as pauses
+    from unnest($1::text[], $2::text[], $3::text[], $4::bigint[], $5::bigint[]) as n (subsystem, key, name, units, pause_ms)
+    cross join lateral (
+        select from gaia.job j
+        where j.subsystem = n.subsystem and j.key = n.key and j.state || '' = 'queued' and j.xmin = pg_current_xact_id()::xid
+        offset 0
+    ) j
+    group by n.subsystem
+    order by n.subsystem
+) w;
