@@ -1,10 +1,9 @@
 -- What a worker does with a delivery before and while its job runs: claim it, or find out why it cannot.
 
 -- name: claim
--- Claims all jobs that can be claimed: new, queued, due again, or running in an epoch that has ended. A job without a row in the
--- answer was not claimed; `SQL.classify` finds out why. That needs another statement, since this one still sees the old state of
--- the table. Some jobs end when they are claimed, and come back with their final state: a cancelled job, a job that must not be
--- repeated and lost its worker, and a job that lost its worker while it ran alone.
+-- Claims all jobs that are new, or that can start and need not wait in the backlog. A job without a row in the answer was not claimed;
+-- `SQL.classify` finds out why. That needs another statement, since this one still sees the old state of the table. Some jobs end when
+-- they are claimed, and come back with their final state: see gaia.claim_of.
 -- $1 worker, $2 epoch; then one array per column, with one element per job
 with arrived as (
     select a.*, exists (
@@ -31,39 +30,15 @@ with arrived as (
     from arrived a, me
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update
-    set state = gaia.claimed_state(j, excluded.state, $1, $2),
-        attempts_max = case when j.attempts_max = 0 then excluded.attempts_max else j.attempts_max end,
-        -- Two cases cost no attempt: this epoch claimed the job, but the answer was lost, so it did not run; or the job's worker
-        -- was lost. Lost workers are counted separately.
-        attempt = j.attempt + case when j.state = 'running' or excluded.state = 'cancelled' then 0 else 1 end,
-        token = greatest(j.token + 1, excluded.token),
-        worker = $1,
-        epoch = $2,
-        claimed_at = now(),
-        due_at = coalesce(j.due_at, case when j.claimed_at is null then j.not_before end),
-        not_before = null,
-        message_seen_at = null,
-        repeatable = excluded.repeatable,
-        alone = false,
-        crashes = case when j.state = 'running' and not (j.worker = $1 and j.epoch = $2) then gaia.crashes_of(j) else j.crashes end,
-        finished_at = case when gaia.claimed_state(j, excluded.state, $1, $2) <> 'running' then now() end,
-        errors = case
-            when gaia.claimed_state(j, excluded.state, $1, $2) <> 'running' or
-                j.state = 'running' and not (j.worker = $1 and j.epoch = $2)
-            then gaia.with_error(j.errors, gaia.error_of(
-                    j.subsystem, j.key, gaia.claimed_state(j, excluded.state, $1, $2), j.attempt, j.worker)
-                -- For gaia.crashes_of.
-                || jsonb_build_object('lost', j.worker || '/' || j.epoch))
-            else j.errors end
+    set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
+        finished_at, errors) = (
+            select * from gaia.claim_of(
+                j, $1, $2, excluded.state = 'cancelled', excluded.token, excluded.attempts_max, excluded.repeatable)),
+        alone = false
     where j.type = excluded.type
       and j.payload_hash = excluded.payload_hash
-      and (j.state = 'queued'
-        or (j.state in ('scheduled', 'retrying') and j.not_before <= now())
-        or (j.state = 'running' and (
-            (j.worker = $1 and j.epoch = $2)
-            or not exists (
-                select from gaia.worker w
-                where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))))
+      and (gaia.is_takeable(j) or j.state = 'running' and j.worker = $1 and j.epoch = $2)
+      and gaia.backlog_allows(j.subsystem, j.key, j.group_name, $1, $2)
     returning j.subsystem, j.key, j.attempt, j.attempts_max, j.token,
         (extract(epoch from j.deadline_at - now()) * 1000)::int8 as deadline_ms, j.state,
         (extract(epoch from now() - coalesce(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
@@ -110,14 +85,10 @@ with arrived as (
             then 'conflict'
             when j.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then 'finished'
             when not exists (select from me) then 'fenced'
-            -- From SQL; the dispatcher has not published it yet.
-            when j.payload_hash is null then 'waiting'
-            when j.state in ('scheduled', 'retrying') and j.not_before > now() then 'waiting'
-            when j.state = 'running' and exists (
-                select from gaia.worker w
-                where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
-            then 'running'
-            else 'takeable'
+            when gaia.is_takeable(j) and gaia.backlog_allows(j.subsystem, j.key, j.group_name, $1, $2) then 'takeable'
+            when j.state = 'running' and not gaia.is_takeable(j) then 'running'
+            -- For its time, for its turn in the backlog, or for the dispatcher to normalise its payload.
+            else 'waiting'
         end as verdict
     from gaia.job j
     join arrived a on j.subsystem = a.subsystem and j.key = a.key
@@ -126,7 +97,7 @@ with arrived as (
 ), scheduled as (
     insert into gaia.scheduled_job as g (subsystem, key, due_at, reason, worker, epoch)
     select subsystem, key, case verdict when 'running' then now() + $9 * interval '1 millisecond' else coalesce(not_before, now()) end,
-        case when verdict = 'running' then 'recheck' when state = 'scheduled' then 'scheduled' else 'retry' end,
+        case when verdict = 'running' then 'recheck' when state = 'retrying' then 'retry' else 'scheduled' end,
         case verdict when 'running' then worker end, case verdict when 'running' then epoch end
     from seen
     where verdict in ('running', 'waiting')
@@ -173,7 +144,7 @@ select w.position, j.state, j.type = w.type as same_type,
     -- A job from SQL has no hash until its payload is normalised.
     case when not coalesce(j.payload_hash = sha256(convert_to(w.payload, 'UTF8')), j.payload = w.payload) then j.payload
         end as payload,
-    j.state = 'discarded' and j.claimed_at is null as is_free,
+    gaia.is_free(j) as is_free,
     -- False if somebody changed the payload by hand.
     coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound,
     case when j.erased then gaia.repeats_erased(j.type, j.payload, w.payload) else false end as repeats_erased
@@ -186,7 +157,7 @@ join unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as w
 -- $1 subsystem, $2 key, $3 token, $4 worker, $5 epoch
 select from gaia.job j
 where j.subsystem = $1 and j.key = $2 and j.token = $3 and j.state = 'running' and j.worker = $4 and j.epoch = $5
-  and gaia.lock_lives(j.worker, j.epoch, null);
+  and gaia.epoch_lives(j.worker, j.epoch);
 
 -- name: progress
 -- Stores the progress of running jobs, each only if the token still owns the job.

@@ -35,7 +35,7 @@ where exists (
 
 -- name: hold
 -- Holds jobs whose type is paused: schedules them a hundred years ahead, so that their deliveries can be acknowledged. Jobs that
--- run or have finished are not changed and not returned.
+-- run, have finished or wait in the backlog are not changed and not returned.
 -- One array per column, with one element per job, as in `SQL.claim` without its first two: $1 subsystems, $2 keys, $3 types,
 -- $4 payloads, $5 reply-tos, $6 correlation ids, $7 subjects, $8 traceparents, $9 producers, $10 attempts at most,
 -- $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent
@@ -58,12 +58,7 @@ with arrived as (
     set state = case j.state when 'queued' then 'scheduled' else j.state end,
         not_before = case when j.state = 'running' then null else excluded.not_before end
     where j.type = excluded.type and j.payload_hash = excluded.payload_hash
-      and (j.state = 'queued'
-        or j.state in ('scheduled', 'retrying') and j.not_before <= now()
-        -- Its worker was lost, so it must run again, but not now.
-        or j.state = 'running' and not exists (
-            select from gaia.worker w
-            where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'))
+      and gaia.is_takeable(j) and gaia.backlog_allows(j.subsystem, j.key, j.group_name, null, null)
     returning j.subsystem, j.key, j.state
 ), scheduled as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
@@ -146,7 +141,7 @@ with waiting as materialized (
           and (j.state in ('scheduled', 'queued', 'retrying')
             -- Its worker was lost, and it is held.
             or j.state = 'running'
-              and not exists (select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
+              and gaia.is_takeable(j)
               and exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held'))
           and exists (select from gaia.pause p where p.scope in ('*', j.subsystem, j.type))
         for no key update skip locked
@@ -154,14 +149,11 @@ with waiting as materialized (
     where c.requested_at > now() - $2::int8 * interval '1 millisecond'
       and exists (select from gaia.pause) and exists (select from gaia.leader where term = $1)
     limit $3
-), lost as (
-    -- For a running job, gaia.cancel would only ask its worker.
-    update gaia.job j set state = 'queued'
-    from waiting w
-    where j.subsystem = w.subsystem and j.key = w.key and w.state = 'running'
-    returning 1
 )
-select gaia.cancel(subsystem, key, reason) as answer from waiting where (select count(*) from lost) >= 0 order by subsystem, key;
+-- For a running job, gaia.cancel would only ask its worker.
+select case state when 'running' then gaia.rescue(subsystem, array[key])::text else gaia.cancel(subsystem, key, reason) end as answer
+from waiting
+order by subsystem, key;
 
 -- name: resolve
 -- A decision about an earlier run must not count for a later one, so the operator can name the fencing token that they saw.

@@ -9,9 +9,7 @@
 with seen as materialized (
     select j.*, case
             when j.state in ('scheduled', 'retrying') and j.not_before > now() then 'waiting'
-            when j.state = 'running' and exists (
-                select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
-            then 'running'
+            when j.state = 'running' and not gaia.is_takeable(j) then 'running'
             else 'ours'
         end as verdict
     from gaia.job j

@@ -184,8 +184,7 @@ where r.position <= $2;
 select gaia.publish_now(subsystem, key)::text
 from (
     select subsystem, key from gaia.job j
-    where subsystem = $1 and key = $2 and finished_at is null and (not_before is null or not_before <= now())
-      and not (state = 'running' and gaia.lock_lives(worker, epoch, null))
+    where subsystem = $1 and key = $2 and (gaia.is_takeable(j) or payload_hash is null and not_before <= now())
       and not exists (select from gaia.backlog o where o.subsystem = $1 and o.key = $2)
       and not exists (select from gaia.remote_claim c where c.subsystem = $1 and c.key = $2)
     for no key update

@@ -126,12 +126,9 @@ with published as materialized (
     cross join lateral (
         select from gaia.job j
         where j.subsystem = p.subsystem and j.key = p.key
-          -- It was due when it was published, even if the clock has gone back since.
-          and (j.state in ('queued', 'running') or j.state in ('scheduled', 'retrying') and j.not_before <= greatest(now(), p.due_at))
-          -- Not a new job that has taken the key of the published one.
-          and j.payload_hash is not null
-          -- Not a job that a worker has just claimed.
-          and not (j.state = 'running' and gaia.lock_lives(j.worker, j.epoch, null))
+          and (gaia.is_takeable(j)
+            -- It was due when it was published, and the clock has gone back since. Not a new job that has taken its key.
+            or j.not_before <= p.due_at and j.finished_at is null and j.payload_hash is not null)
         for no key update skip locked
     ) j
 ), queued as (

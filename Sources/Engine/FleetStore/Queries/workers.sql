@@ -94,8 +94,6 @@ where ctid = any (array(
     from gaia.scheduled_job a
     where a.worker is not null and a.reason = 'recheck' and a.due_at + interval '0' > now()
       and exists (select from gaia.leader where term = $1)
-      and not exists (
-        select from gaia.worker w
-        where w.id = a.worker and w.epoch = a.epoch and w.state <> 'gone')
+      and not gaia.epoch_lives(a.worker, a.epoch)
     for update of a skip locked))
 returning 1;

@@ -72,17 +72,17 @@ language sql immutable as $$
     select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
 $$;
 
--- The error of a job that ended, or lost its worker, without a report from a handler.
+-- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', or the job's next state.
 create or replace function gaia.error_of(
-    the_subsystem text, the_key text, becomes text, the_attempt integer, lost_worker bigint) returns jsonb
+    the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint) returns jsonb
 language sql stable as $$
     select jsonb_build_object(
-        'kind', case becomes
+        'kind', case cause
             when 'cancelled' then 'cancelled' when 'indeterminate' then 'unsafe'
-            when 'discarded' then 'permanent' else 'transient' end,
-        'code', case becomes
-            when 'cancelled' then 'cancelled' when 'discarded' then 'poison' else 'worker-lost' end,
-        'message', case becomes
+            when 'discarded' then 'permanent' when 'deadline' then 'permanent' else 'transient' end,
+        'code', case cause
+            when 'cancelled' then 'cancelled' when 'discarded' then 'poison' when 'deadline' then 'deadline' else 'worker-lost' end,
+        'message', case cause
             when 'cancelled' then coalesce(
                 (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
                 'cancelled')
@@ -90,6 +90,7 @@ language sql stable as $$
                 'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'
+            when 'deadline' then 'the job did not finish before its deadline'
             else 'its worker was lost while it ran' end,
         'attempt', the_attempt,
         'worker', coalesce((select w.name from gaia.worker w where w.id = lost_worker), ''),
@@ -112,10 +113,27 @@ language sql stable as $$
         else j.finished_at is null and j.not_before <= now() end
 $$;
 
--- Whether a worker has begun another epoch after this one.
+-- Whether the backlog lets an epoch have a job. A job that is there, or belongs to a group, starts only through gaia.pick. With a null
+-- worker: whether it lets any worker have the job.
+create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, me bigint, my_epoch integer)
+returns boolean
+language plpgsql stable as $$
+begin
+    return coalesce((
+        select b.state = 'taken' and (me is null or b.worker = me and b.epoch = my_epoch)
+        from gaia.backlog b where b.key = the_key and b.subsystem = the_subsystem), the_group is null);
+end $$;
+
+-- Whether a worker has ended this epoch itself, when it stopped in order.
+create or replace function gaia.has_left(the_worker bigint, the_epoch integer) returns boolean
+language sql stable as $$
+    select exists (select from gaia.worker w where w.id = the_worker and w.epoch = the_epoch + 1 and w.lease_until = w.gone_at)
+$$;
+
+-- Whether the end of an epoch was no crash: the worker has left in order, or has begun another epoch.
 create or replace function gaia.has_survived(the_worker bigint, the_epoch integer) returns boolean
 language sql stable as $$
-    select exists (
+    select gaia.has_left(the_worker, the_epoch) or exists (
         select from gaia.worker w
         where w.id = the_worker and (w.state <> 'gone' and w.epoch > the_epoch or w.epoch > the_epoch + 1))
 $$;
@@ -133,24 +151,168 @@ language sql stable as $$
                 split_part(e ->> 'lost', '/', 1)::bigint, split_part(e ->> 'lost', '/', 2)::integer))) end)::smallint
 $$;
 
--- The state that a claim gives a job: normally 'running'. `wanted` is the state that the worker would write: 'cancelled' if there
--- is a request to cancel the job.
-create or replace function gaia.claimed_state(j gaia.job, wanted text, me bigint, my_epoch integer) returns text
-language sql stable as $$
-    select case
-        when wanted = 'cancelled' then 'cancelled'
-        when j.state <> 'running' then 'running'
-        -- This epoch's own claim lost its answer, so the job has not run.
-        when j.worker = me and j.epoch = my_epoch and (j.repeatable or not gaia.may_have_ended(j.token)) then 'running'
+-- The rule for lost workers: a running job after it was taken from its epoch. It is queued, and the attempt does not count. But it ends
+-- if it must not be repeated, or if its worker died while it ran alone. A request to cancel it does not change that.
+-- is_own: the epoch lives and claims the job again, because the answer to its claim was lost. So the job has not run.
+create or replace function gaia.without_owner(j gaia.job, is_own boolean) returns gaia.job
+language plpgsql stable as $$
+begin
+    j.state := case
+        when is_own and (j.repeatable or not gaia.may_have_ended(j.token)) then 'queued'
         when not j.repeatable then 'indeterminate'
         when j.alone and not gaia.has_survived(j.worker, j.epoch) then 'discarded'
-        else 'running'
-    end
+        else 'queued' end;
+    if not is_own then
+        j.crashes := gaia.crashes_of(j);
+    end if;
+    if j.state <> 'queued' or not (is_own or gaia.has_left(j.worker, j.epoch)) then
+        j.errors := gaia.with_error(j.errors, gaia.error_of(j.subsystem, j.key, j.state, j.attempt, j.worker)
+            -- For gaia.crashes_of.
+            || jsonb_build_object('lost', j.worker || '/' || j.epoch));
+    end if;
+    if j.state = 'queued' then
+        j.attempt := j.attempt - 1;
+    else
+        j.finished_at := now();
+    end if;
+    return j;
+end $$;
+
+-- Applies that rule now, to those of these jobs whose epoch has ended, and then the requests to cancel them. Otherwise the next claim
+-- does both. Returns their keys. Jobs that another transaction has locked are left out. The caller sees to it that the queued ones are
+-- delivered again.
+create or replace function gaia.rescue(the_subsystem text, keys text[]) returns text[]
+language plpgsql as $$
+declare
+    rescued text[];
+    ended text[];
+begin
+    with changed as (
+        update gaia.job j
+        set (state, attempt, token, crashes, alone, finished_at, errors) = (
+            select r.state, r.attempt, r.token + (r.state <> 'queued')::integer, r.crashes, false, r.finished_at, r.errors
+            from gaia.without_owner(j, false) r)
+        where j.ctid = any (array(
+            select lost.ctid
+            from unnest(keys) as n (key)
+            cross join lateral (
+                select ctid from gaia.job l
+                where subsystem = the_subsystem and key = n.key and state = 'running' and gaia.is_takeable(l)
+                for no key update skip locked
+            ) lost))
+        returning j.key, j.state
+    )
+    select coalesce(array_agg(key), '{}'), array_agg(key) filter (where state <> 'queued') into rescued, ended from changed;
+    perform gaia.publish_now(the_subsystem, key) from unnest(ended) as n (key);
+    perform gaia.cancel(the_subsystem, n.key, c.reason)
+    from unnest(rescued) as n (key)
+    cross join lateral (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key offset 0) c;
+    return rescued;
+end $$;
+
+-- Each claim in a group gets a higher token than this. So tokens rise across the jobs of a group.
+create or replace function gaia.group_token(the_subsystem text) returns bigint
+language plpgsql stable as $$
+begin
+    return (select token from gaia.backlog_clock where subsystem = the_subsystem);
+end $$;
+
+-- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
+-- cancel it, or if its deadline has passed. PostgreSQL inlines this function, so keep it one stable SQL statement.
+create or replace function gaia.claim_of(
+    j gaia.job, me bigint, my_epoch integer, is_cancelled boolean, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
+returns table (
+    state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
+    due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
+    finished_at timestamptz, errors jsonb)
+language sql stable as $$
+    select case when has_ended then (free).state when cause = 'cancelled' then cause when cause = 'deadline' then 'discarded'
+            else 'running' end,
+        (free).attempt + (not has_ended and cause is null)::integer,
+        case j.attempts_max when 0 then type_attempts_max else j.attempts_max end,
+        greatest(j.token + 1, lowest_token, case when j.group_name is not null then gaia.group_token(j.subsystem) + 1 end),
+        me, my_epoch, now(), coalesce(j.due_at, case when j.claimed_at is null then j.not_before end), null::timestamptz,
+        null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
+        case when has_ended or cause is null then (free).errors
+            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null)) end
+    from (
+        select *, (free).finished_at is not null as has_ended
+        from (
+            select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
+                case when is_cancelled then 'cancelled' when j.deadline_at <= now() then 'deadline' end as cause
+            offset 0
+        ) f
+    ) f
 $$;
 
--- A job that was discarded before any worker claimed it has done nothing, so it does not use up its key. This deletes such jobs
--- with their other rows, and does not change any other job. Waiters are deleted too: they must not get the result of
--- the next job with this key. Returns how many jobs were deleted.
+-- Claims the jobs of 'taken' rows of the backlog, each for the epoch that has taken it. This is `SQL.claim` for remote workers. Returns
+-- the keys of the jobs that this epoch runs now, in the given order; a repeat of the call changes nothing. The caller settles the other
+-- rows: their jobs have ended, cannot start, or are locked by another transaction. A job of priority 2000 counts as running alone.
+-- - attempts_max: for jobs that have none, if gaia.job_type does not have their type.
+-- - repeatable: false if no job of the subsystem can be repeated.
+create or replace function gaia.claim_taken(
+    the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true) returns text[]
+language plpgsql as $$
+#variable_conflict use_column
+declare
+    lowest_token constant bigint := gaia.token_floor();
+    running text[];
+begin
+    with taken as materialized (
+        select n.number, n.key, b.*
+        from unnest(keys) with ordinality as n (key, number)
+        cross join lateral (
+            select worker, epoch, type, priority from gaia.backlog
+            where key = n.key and subsystem = the_subsystem and state || '' = 'taken'
+            offset 0
+        ) b
+    ), locked as materialized (
+        select t.*, j.*, exists (
+            select from gaia.cancellation c where c.subsystem = the_subsystem and c.key = t.key offset 0) as is_cancelled,
+            coalesce(known.attempts_max, claim_taken.attempts_max, 10) as attempts_max,
+            claim_taken.repeatable is not false and known.repeatable is not false as repeatable
+        from taken t
+        cross join lateral (
+            select ctid as row_id, state = 'running' and worker = t.worker and epoch = t.epoch as is_own
+            from gaia.job j
+            where subsystem = the_subsystem and key = t.key
+              and (gaia.is_takeable(j) or state = 'running' and worker = t.worker and epoch = t.epoch)
+            for no key update skip locked
+        ) j
+        left join lateral (select attempts_max, repeatable from gaia.job_type where name = t.type offset 0) known on true
+        where (t.worker, t.epoch) not in (
+            select * from (select distinct worker, epoch from taken offset 0) e where not gaia.epoch_lives(e.worker, e.epoch))
+    ), claimed as (
+        update gaia.job j
+        set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
+            finished_at, errors) = (
+                select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
+            alone = l.priority = 2000
+        from locked l
+        where j.ctid = l.row_id and not l.is_own
+        returning l.number, j.key, j.state
+    )
+    select array_agg(key order by number) into running
+    from (select number, key from claimed where state = 'running' union all select number, key from locked where is_own) r;
+    return coalesce(running, '{}');
+end $$;
+revoke execute on function gaia.rescue, gaia.claim_taken from public;
+
+-- It runs with the owner's rights, since a role that can enqueue need not read the backlog.
+create or replace function gaia.is_in_backlog(the_subsystem text, the_key text) returns boolean
+language sql stable security definer set search_path = pg_catalog, pg_temp as $$
+    select exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem)
+$$;
+
+-- Whether another job can have this job's key. A job that was discarded before any worker claimed it has done nothing, so it does not
+-- use up its key, unless it still has a place in the backlog.
+create or replace function gaia.is_free(j gaia.job) returns boolean
+language sql stable as $$
+    select j.state = 'discarded' and j.claimed_at is null and not gaia.is_in_backlog(j.subsystem, j.key)
+$$;
+
+-- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters are deleted too: they must not
+-- get the result of the next job with this key. Returns how many jobs were deleted.
 -- It runs with the rights of the schema's owner, since every role that can enqueue needs it.
 -- It deletes the dependencies of the jobs too.
 create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
@@ -165,7 +327,7 @@ begin
         select j.subsystem, j.key
         from unnest(subsystems, keys) as u (subsystem, key)
         join gaia.job j on j.subsystem = u.subsystem and j.key = u.key
-        where j.state = 'discarded' and j.claimed_at is null
+        where gaia.is_free(j)
         order by j.subsystem, j.key
         for update of j
     ) l;

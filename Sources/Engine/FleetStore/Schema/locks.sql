@@ -16,10 +16,7 @@ create or replace function gaia.lock_waiters_max() returns integer language sql 
 -- the caller's rights.
 create or replace function gaia.lock_lives(of_worker bigint, of_epoch integer, of_end timestamptz) returns boolean
 language sql stable as $$
-    select case when of_worker is null then of_end > statement_timestamp()
-        else exists (
-            select from gaia.worker w where w.id = of_worker and w.epoch = of_epoch and w.state <> 'gone')
-        end
+    select case when of_worker is null then of_end > statement_timestamp() else gaia.epoch_lives(of_worker, of_epoch) end
 $$;
 
 -- Takes the advisory lock for a name, to the end of the transaction. The bytes of the lock class spell "GAIC".
