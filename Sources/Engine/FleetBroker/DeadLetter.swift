@@ -25,10 +25,7 @@ package struct DeadLetter: Sendable {
             if case .string(let text)? = headers[name] { text } else { nil }
         }
         key = delivery.properties.messageID
-        type =
-            delivery.properties.type
-            ?? (delivery.routingKey.hasPrefix(FleetBroker.urgentPrefix)
-                ? String(delivery.routingKey.dropFirst(FleetBroker.urgentPrefix.count)) : delivery.routingKey)
+        type = delivery.properties.type ?? delivery.routedType
         worker = text(JobHeader.worker)
         if let reason = text(JobHeader.reason) {
             self.reason = reason

@@ -61,6 +61,9 @@ package enum FleetBroker {
     /// The prefix of the routing key of an urgent job, before the type.
     package static let urgentPrefix = "\(JobType.urgentLane)."
 
+    /// The prefix of the routing key of a job with a group, before the type.
+    package static let orderedPrefix = "\(JobType.orderedLane)."
+
     /// How often the broker redelivers a message before it dead-letters it. The limit only has to end an endless loop, because
     /// the ledger counts attempts. It is high because the crash of a worker counts for all messages that it had prefetched.
     package static let deliveryLimit: Int64 = 50

@@ -7,6 +7,11 @@ package enum JobHeader {
     package static let attemptsMax = "x-gaia-max-attempts"
     package static let backoff = "x-gaia-backoff"
     package static let subject = "x-gaia-subject"
+    package static let priority = "x-gaia-priority"
+    package static let group = "x-gaia-group"
+    package static let groupFailure = "x-gaia-group-failure"
+    package static let debounce = "x-gaia-debounce-ms"
+    package static let debounceMax = "x-gaia-debounce-max-ms"
     package static let traceparent = "traceparent"
     /// The name that RabbitMQ's interceptor `message_interceptors.incoming.set_header_timestamp` uses.
     package static let publishedAt = "timestamp_in_ms"
@@ -23,6 +28,14 @@ package enum JobHeader {
 }
 
 extension AMQPDelivery {
+    /// The routing key without the prefix of an urgent job or of a job with a group.
+    package var routedType: String {
+        for prefix in [FleetBroker.urgentPrefix, FleetBroker.orderedPrefix] where routingKey.hasPrefix(prefix) {
+            return String(routingKey.dropFirst(prefix.count))
+        }
+        return routingKey
+    }
+
     /// When the message was published, in milliseconds since 1970, if it says so. Impossible times are ignored.
     package var publishedAt: Int64? {
         if case .int(let time) = properties.headers[JobHeader.publishedAt] { return 0..<1 << 50 ~= time ? time : nil }
@@ -64,13 +77,27 @@ extension Job {
         if let attemptsMax { properties.headers[JobHeader.attemptsMax] = .int(Int64(attemptsMax)) }
         if let backoff { properties.headers[JobHeader.backoff] = .string(backoff.description) }
         if let subject { properties.headers[JobHeader.subject] = .string(subject) }
+        if priority != 0 { properties.headers[JobHeader.priority] = .int(Int64(priority)) }
+        if let group {
+            properties.headers[JobHeader.group] = .string(group.name)
+            if group.onFailure != .block {
+                properties.headers[JobHeader.groupFailure] = .string(group.onFailure.rawValue)
+            }
+            if let debounce = group.debounce {
+                properties.headers[JobHeader.debounce] = .int(debounce.quietTime.milliseconds)
+                properties.headers[JobHeader.debounceMax] = .int(debounce.delayMax.milliseconds)
+            }
+        }
         if let time { properties.headers[JobHeader.publishedAt] = .int(time) }
         if let traceparent { properties.headers[JobHeader.traceparent] = .string(traceparent) }
         return AMQPMessage(
-            exchange: FleetBroker.jobsExchange,
-            routingKey: isUrgent ? FleetBroker.urgentPrefix + type.name : type.name, mandatory: true,
-            properties: properties,
+            exchange: FleetBroker.jobsExchange, routingKey: routingKey, mandatory: true, properties: properties,
             body: payload)
+    }
+
+    package var routingKey: String {
+        if group != nil { return FleetBroker.orderedPrefix + type.name }
+        return isUrgent ? FleetBroker.urgentPrefix + type.name : type.name
     }
 
     /// Reads a message from any AMQP client. Checks the properties, but not the payload.
@@ -98,10 +125,7 @@ extension Job {
             throw Rejection(.malformed, "the header table nests too deeply; remove the nested headers")
         }
         let isUrgent = delivery.routingKey.hasPrefix(FleetBroker.urgentPrefix)
-        let name =
-            properties.type
-            ?? (isUrgent
-                ? String(delivery.routingKey.dropFirst(FleetBroker.urgentPrefix.count)) : delivery.routingKey)
+        let name = properties.type ?? delivery.routedType
         let type: JobType
         do {
             type = try known(name) ?? JobType(validating: name)
@@ -130,6 +154,32 @@ extension Job {
                 JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling), properties.headers
             ).map { Int($0) },
             backoff: try Self.backoff(properties.headers), isUrgent: isUrgent, producer: properties.appID)
+        try readOrder(of: delivery)
+    }
+
+    private mutating func readOrder(of delivery: AMQPDelivery) throws(Rejection) {
+        let headers = delivery.properties.headers
+        let name = try Self.text(JobHeader.group, headers)
+        // The consumers of a subsystem's queue compete, so they cannot tell in which order the jobs arrived.
+        guard delivery.routingKey.hasPrefix(FleetBroker.orderedPrefix) == (name != nil) else {
+            throw Rejection(
+                .malformed,
+                name == nil
+                    ? "the header \(JobHeader.group) is missing; set it, or use the routing key \(type)"
+                    : "a job with the header \(JobHeader.group) must have the routing key \(FleetBroker.orderedPrefix)\(type)"
+            )
+        }
+        let times = 1...JobGroup.Debounce.timeMax.milliseconds
+        let priority = try Self.number(
+            JobHeader.priority, Int64(Self.priorities.lowerBound)...Int64(Self.priorities.upperBound), headers)
+        let onFailure = try Self.text(JobHeader.groupFailure, headers)
+        let debounce = try Self.number(JobHeader.debounce, times, headers)
+        let debounceMax = try Self.number(JobHeader.debounceMax, times, headers)
+        do {
+            try setOrder(
+                priority: priority.map { Int($0) }, group: name, onFailure: onFailure,
+                debounce: debounce.map { .milliseconds($0) }, debounceMax: debounceMax.map { .milliseconds($0) })
+        } catch { throw Rejection(.malformed, error.description) }
     }
 
     private static func backoff(_ headers: [String: AMQPValue]) throws(Rejection) -> Backoff? {

@@ -38,12 +38,12 @@ package final class JobProducer: Sendable {
     ///   may not be in the queue. A duplicate does no harm.
     package func enqueue(_ jobs: [Job]) async -> [EnqueueOutcome] {
         let missing = await queues.missing(for: jobs)
-        if missing.isEmpty { return await publish(jobs) }
-        var published = await publish(jobs.filter { !missing.contains($0.type.subsystem) })[...]
-        return jobs.map { job in
-            missing.contains(job.type.subsystem)
-                ? .failed("\(UnknownJobType(type: job.type))") : published.removeFirst()
+        let refusals = jobs.map {
+            missing.contains($0.type.subsystem) ? "\(UnknownJobType(type: $0.type))" : $0.flawInOrder
         }
+        if refusals.allSatisfy({ $0 == nil }) { return await publish(jobs) }
+        var published = await publish(zip(jobs, refusals).filter { $1 == nil }.map(\.0))[...]
+        return refusals.map { $0.map { .failed($0) } ?? published.removeFirst() }
     }
 
     private func publish(_ jobs: [Job]) async -> [EnqueueOutcome] {

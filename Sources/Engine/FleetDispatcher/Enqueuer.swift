@@ -9,7 +9,7 @@ import Tracing
 /// The result for one job of an enqueue request.
 package struct EnqueueResult: Sendable, Equatable {
     package enum Status: String, Sendable, CaseIterable {
-        /// The job can run now. The broker has confirmed it, or the ledger has it because other jobs of the request wait for it.
+        /// The job can run now. The broker has confirmed it, or the ledger has it.
         case queued
         /// The delayed or waiting job, or the schedule, is in the ledger.
         case scheduled
@@ -105,6 +105,7 @@ extension EnqueueResult {
                 "the key already belongs to a job with another type or payload"
                 + (document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
         case .upstreamNotAdded: break
+        case .needsFairMode: (status, message) = (.invalid, document.job.modeRefusal)
         case .cycle: (status, message) = (.invalid, "the job would wait for itself; remove the cycle from 'after'")
         }
     }
@@ -124,6 +125,8 @@ extension JobDocument {
 ///
 /// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
 /// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
+///
+/// So is a job with a priority or a group. It keeps its order there, and does not wait behind the jobs in the broker.
 package struct Enqueuer: Sendable {
     /// What to do with an immediate job that the ledger already has.
     package enum Repeats: Sendable {
@@ -196,12 +199,12 @@ package struct Enqueuer: Sendable {
                 let entry = (
                     index,
                     document.with {
-                        $0.producer = producer
+                        $0.producer = producer ?? $0.producer
                         $0.traceparent = $0.traceparent ?? traceparent
                     }
                 )
                 let flaw = flaws.removeFirst()
-                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? flaw {
+                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? document.job.flawInOrder ?? flaw {
                     line.status = .invalid
                     line.message = flaw
                 } else if let refusal = refusals[document.job.type] {
@@ -220,7 +223,7 @@ package struct Enqueuer: Sendable {
                         "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
                 } else if document.cron != nil {
                     schedules.append(entry)
-                } else if document.isImmediate, !dependencies.isUpstream(index) {
+                } else if document.isImmediate, !document.job.needsBacklog, !dependencies.isUpstream(index) {
                     now.append(entry)
                 } else {
                     later.append(entry)
@@ -236,10 +239,11 @@ package struct Enqueuer: Sendable {
             }
         }
         for case .failure(let error) in jobs { refuse(dependencies.refuseDependents(of: error), as: .invalid, &lines) }
-        await self.schedule(later, &dependencies, until: end, &lines)
         switch repeats {
-        case .published: break
-        case .answered(let newTo): now = await look(now, newTo: newTo, until: end, &lines)
+        case .published: await schedule(later, newTo: nil, &dependencies, until: end, &lines)
+        case .answered(let newTo):
+            await schedule(later, newTo: newTo, &dependencies, until: end, &lines)
+            now = await look(now, newTo: newTo, until: end, &lines)
         }
         await publish(now, &lines)
         return lines
@@ -306,7 +310,7 @@ package struct Enqueuer: Sendable {
 
     /// Jobs whose upstream job turns out to be a duplicate need another round.
     private func schedule(
-        _ later: [Entry], _ dependencies: inout RequestDependencies, until end: ContinuousClock.Instant,
+        _ later: [Entry], newTo: String?, _ dependencies: inout RequestDependencies, until end: ContinuousClock.Instant,
         _ lines: inout [EnqueueResult]
     ) async {
         if later.isEmpty { return }
@@ -316,10 +320,11 @@ package struct Enqueuer: Sendable {
         }
         var open = later.filter { lines[$0.line].isSafe }
         while !open.isEmpty {
-            let requests = open.map {
-                ScheduleRequest(
-                    job: $0.document.job, payload: $0.document.payload, delay: $0.document.delay ?? .zero,
-                    after: $0.document.after)
+            let requests = open.map { _, document in
+                var job = document.job
+                if document.isImmediate { job.replyTo = job.replyTo ?? newTo }
+                return ScheduleRequest(
+                    job: job, payload: document.payload, delay: document.delay ?? .zero, after: document.after)
             }
             let answers: [ScheduleAnswer]
             do { answers = try await patiently(until: end) { try await self.store.schedule(requests) } } catch {
@@ -333,7 +338,7 @@ package struct Enqueuer: Sendable {
                 case .scheduled where entry.document.isImmediate: lines[entry.line].status = .queued
                 // A worker answers the repeat with the result.
                 case .duplicate where entry.document.isImmediate && entry.document.job.replyTo != nil:
-                    repeats.append(entry)
+                    repeats.append((entry.line, entry.document.with { $0 = $0.withoutOrder }))
                 default: break
                 }
             }

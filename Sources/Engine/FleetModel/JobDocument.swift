@@ -7,8 +7,8 @@ import JSONText
 /// ```
 ///
 /// `type`, `key` and `payload` are required. Optional: `delay_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
-/// `correlation_id`, `subject`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``). Unknown members
-/// are an error, so that a misspelt name is noticed.
+/// `correlation_id`, `subject`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``), `priority`, and
+/// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
 /// with this type, payload and options. A schedule cannot have `delay_ms` or `after`.
@@ -35,7 +35,7 @@ public struct JobDocument: Sendable, Equatable {
         self.after = after
     }
 
-    /// Whether the job can be published now. Otherwise it is stored in the ledger until it is due.
+    /// Whether the job is due now. Otherwise it is stored in the ledger until it is due.
     package var isImmediate: Bool { cron == nil && after.isEmpty && (delay ?? .zero) <= .zero }
 
     /// A copy with a changed job.
@@ -74,12 +74,19 @@ public struct JobDocument: Sendable, Equatable {
         let delay = try fields.integer("delay_ms", 0...delayMax)
         self.payload = String(Substring(payload))
         self.delay = delay.map { .milliseconds($0) }
-        self.job = Job(
+        var job = Job(
             type: type, key: key, payload: Array(payload), replyTo: try fields.string("reply_to"),
             correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
             deadline: try fields.integer("deadline_ms", 1...delayMax).map { .milliseconds($0) },
             attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
             isUrgent: isUrgent)
+        let debounceTimes = 1...Int(JobGroup.Debounce.timeMax.milliseconds)
+        try job.setOrder(
+            priority: fields.integer("priority", Job.priorities), group: fields.string("group"),
+            onFailure: fields.string("group_failure"),
+            debounce: fields.integer("debounce_ms", debounceTimes).map { .milliseconds($0) },
+            debounceMax: fields.integer("debounce_max_ms", debounceTimes).map { .milliseconds($0) })
+        self.job = job
         for (name, value) in [
             ("reply_to", job.replyTo), ("correlation_id", job.correlationID), ("subject", job.subject),
         ] {
@@ -112,7 +119,7 @@ public struct JobDocument: Sendable, Equatable {
 
     private static let names = [
         "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
-        "backoff", "urgent", "cron", "after",
+        "backoff", "urgent", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
     ]
 }
 
@@ -140,6 +147,15 @@ extension JobDocument {
         if let subject = job.subject { text.member("subject", subject) }
         if let backoff = job.backoff { text.member("backoff", backoff.description) }
         if job.isUrgent { text.member("urgent", json: "true") }
+        if job.priority != 0 { text.member("priority", job.priority) }
+        if let group = job.group {
+            text.member("group", group.name)
+            if group.onFailure != .block { text.member("group_failure", group.onFailure.rawValue) }
+            if let debounce = group.debounce {
+                text.member("debounce_ms", debounce.quietTime.milliseconds)
+                text.member("debounce_max_ms", debounce.delayMax.milliseconds)
+            }
+        }
         if !after.isEmpty { text.member("after", json: after.document) }
         text.endObject()
         return text.text

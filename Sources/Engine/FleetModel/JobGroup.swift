@@ -16,8 +16,14 @@ public struct JobGroup: Sendable, Equatable {
         /// The job does not wait for quiet beyond this time after the arrival of the first job that it replaces.
         public var delayMax: Duration
 
-        /// Creates the rule. The longest delay must be at least the quiet time, and at most a day.
-        public init(quietTime: Duration, delayMax: Duration) { (self.quietTime, self.delayMax) = (quietTime, delayMax) }
+        /// The limit for both times: a day.
+        package static let timeMax: Duration = .seconds(86_400)
+
+        /// Creates the rule. The longest delay must be at least the quiet time, and at most a day. Its default is ten quiet times.
+        public init(quietTime: Duration, delayMax: Duration? = nil) {
+            self.quietTime = quietTime
+            self.delayMax = delayMax ?? min(min(max(quietTime, .zero), Self.timeMax) * 10, Self.timeMax)
+        }
     }
 
     /// 1 to 200 bytes of printable text.
@@ -33,10 +39,69 @@ public struct JobGroup: Sendable, Equatable {
     }
 }
 
+extension Job {
+    package static let priorities = -100...100
+
+    /// Sets and checks the options that need the backlog. Every entrance calls this; `gaia.check_order` has the same rules in SQL.
+    package mutating func setOrder(
+        priority: Int?, group name: String?, onFailure: String?, debounce: Duration?, debounceMax: Duration?
+    ) throws(InvalidJobDocument) {
+        guard let rule = JobGroup.FailureRule(rawValue: onFailure ?? "block") else {
+            throw InvalidJobDocument("the rule for a failure in a group must be 'block' or 'skip'")
+        }
+        if debounce == nil, debounceMax != nil {
+            throw InvalidJobDocument("a longest delay needs a debounce; give the quiet time too")
+        }
+        if name == nil, debounce != nil { throw InvalidJobDocument("a debounce needs a group; name one") }
+        if name == nil, onFailure != nil {
+            throw InvalidJobDocument("a rule for a failure in a group needs a group; name one")
+        }
+        self.priority = priority ?? 0
+        group = name.map {
+            JobGroup($0, onFailure: rule, debounce: debounce.map { .init(quietTime: $0, delayMax: debounceMax) })
+        }
+        if let flawInOrder { throw InvalidJobDocument(flawInOrder) }
+    }
+
+    /// What is wrong with the priority or the group, or nil.
+    package var flawInOrder: String? {
+        guard Self.priorities.contains(priority) else { return "the priority must be a whole number from -100 to 100" }
+        guard let group else { return nil }
+        guard (1...200).contains(group.name.utf8.count), !group.name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F })
+        else { return "the name of a group must be 1 to 200 bytes of printable text; hash a longer one" }
+        if isUrgent { return "a job of a group cannot be urgent, because it must not overtake; give it a priority" }
+        guard let debounce = group.debounce else { return nil }
+        guard (.milliseconds(1)...JobGroup.Debounce.timeMax).contains(debounce.quietTime) else {
+            return "the quiet time of a debounce must be from 1 ms to a day"
+        }
+        guard (debounce.quietTime...JobGroup.Debounce.timeMax).contains(debounce.delayMax) else {
+            return "the longest delay of a debounce must be at least its quiet time, and at most a day"
+        }
+        return nil
+    }
+
+    /// Why a subsystem in the mode `fifo` refuses this job, which ``needsBacklog``.
+    package var modeRefusal: String {
+        SubsystemMode.refusal(of: group == nil ? "a job with a priority" : "a job with a group", in: type.subsystem)
+    }
+
+    /// The job without priority and group: as a message, it repeats a job that the ledger has, and goes to the subsystem's queue.
+    package var withoutOrder: Job {
+        var job = self
+        (job.priority, job.group) = (0, nil)
+        return job
+    }
+}
+
 /// Where the jobs of a subsystem wait.
 package enum SubsystemMode: String, Sendable, CaseIterable {
     /// In the broker, first in, first out.
     case fifo
     /// In `gaia.backlog`, with priorities, a fair share for each subject, and groups.
     case fair
+
+    /// Says that something needs the mode `fair`, and how to switch.
+    package static func refusal(of what: String, in subsystem: String) -> String {
+        "\(what) needs the mode fair; to switch: gaia subsystem set \(subsystem) --mode fair"
+    }
 }

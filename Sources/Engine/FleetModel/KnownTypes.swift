@@ -7,10 +7,15 @@
 package struct KnownTypes: Sendable, Equatable {
     package let subsystems: Set<String>
     package let types: Set<String>
+    /// The subsystems in the mode `fair`.
+    package let fairSubsystems: Set<String>
     /// Subsystems with at least one known type.
     private let described: Set<String>
 
-    package init(subsystems: some Sequence<String> = [], types: some Sequence<String> = []) {
+    package init(
+        subsystems: some Sequence<String> = [], types: some Sequence<String> = [], fairSubsystems: Set<String> = []
+    ) {
+        self.fairSubsystems = fairSubsystems
         self.types = Set(types)
         described = Set(self.types.map { String($0.prefix { $0 != "." }) })
         self.subsystems = described.union(subsystems)

@@ -80,11 +80,13 @@ extension FleetStore {
     /// The names of all known subsystems and types.
     package func knownTypes() async throws -> KnownTypes {
         var (subsystems, types): ([String], [String]) = ([], [])
+        var fair: Set<String> = []
         for row in try await pool.execute(SQL.knownTypes, [.int64(Int64(Self.typesMax))]) {
             let name: String = try row.get(0)
             if try row.get(1, as: Bool.self) { types.append(name) } else { subsystems.append(name) }
+            if try row.get(2, as: Bool.self) { fair.insert(name) }
         }
-        return KnownTypes(subsystems: subsystems, types: types)
+        return KnownTypes(subsystems: subsystems, types: types, fairSubsystems: fair)
     }
 
     /// All known types, sorted by name.

@@ -26,7 +26,7 @@ package struct UnreadableDelivery: Sendable {
     package let reason: String
 }
 
-/// A job to add that is delayed, or that waits for other jobs.
+/// A job to add to the ledger. It can be delayed, or wait for other jobs.
 package struct ScheduleRequest: Sendable {
     package let job: Job
     /// The text of `RawJSON`.
@@ -52,6 +52,8 @@ package enum ScheduleAnswer: Sendable, Equatable {
     case conflict
     /// The job would wait for itself, so it was not added.
     case cycle
+    /// The job has a priority or a group, but its subsystem is in the mode `fifo`. See `Job.modeRefusal`.
+    case needsFairMode
     /// It was not added, because it waits for a job of the same batch that was not added. If that one is no conflict, ask again.
     case upstreamNotAdded
 }
@@ -222,7 +224,8 @@ extension FleetStore {
         }
     }
 
-    /// Adds delayed jobs. A batch can contain a key twice: the second job is a duplicate or a conflict.
+    /// Adds jobs. Those that are due now join their groups in this order. A batch can contain a key twice: the second job is a
+    /// duplicate or a conflict.
     package func schedule(_ requests: [ScheduleRequest]) async throws -> [ScheduleAnswer] {
         if requests.isEmpty { return [] }
         var first: [JobIdentity: Int] = [:]
@@ -231,6 +234,9 @@ extension FleetStore {
         }
         let unique = first.values.sorted().map { requests[$0] }
         var undone: [JobIdentity: ScheduleAnswer] = [:]
+        // A job that is written in the second round would lose its place in its group.
+        let grouped = unique.filter { $0.job.group != nil }.map(\.job.identity)
+        if grouped.count > 1 { _ = try await freeKeys(of: grouped) }
         var made = try await write(unique, &undone)
         let known = unique.map(\.job.identity).filter { !made.contains($0) && undone[$0] == nil }
         if try await freeKeys(of: known) > 0 {
@@ -243,10 +249,12 @@ extension FleetStore {
         let taken = requests.indices.filter { !isMade[$0] && undone[requests[$0].job.identity] == nil }
         var answers = requests.map { undone[$0.job.identity] ?? .scheduled }
         for (index, answer) in zip(taken, try await compare(taken.map { requests[$0] })) {
-            answers[index] = answer ?? .conflict
+            answers[index] = answer ?? (requests[index].job.needsBacklog ? .needsFairMode : .conflict)
         }
         // A job that does not wait for what the request names is another job: it could run too early.
-        let repeats = taken.filter { answers[$0] != .conflict && !requests[$0].after.isEmpty }
+        let repeats = taken.filter {
+            ![.conflict, .needsFairMode].contains(answers[$0]) && !requests[$0].after.isEmpty
+        }
         if !repeats.isEmpty {
             let rows = try await pool.execute(
                 SQL.hasDependencies, Self.dependencyArguments(repeats.map { requests[$0] }))
@@ -269,7 +277,12 @@ extension FleetStore {
             statements.append(
                 (SQL.withdrawDependents, [.textArray(upstream.map(\.subsystem)), .textArray(upstream.map(\.key))]))
         }
-        let jobs = try await pool.pipeline(statements).map { rows in
+        let listCount = statements.count
+        let due = requests.filter { $0.delay <= .zero && $0.after.isEmpty }.map(\.job.identity)
+        if !due.isEmpty {
+            statements.append((SQL.reservePlaces, [.textArray(due.map(\.subsystem)), .textArray(due.map(\.key))]))
+        }
+        let jobs = try await pool.pipeline(statements).prefix(listCount).map { rows in
             try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }
         }
         for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {
@@ -303,6 +316,11 @@ extension FleetStore {
             .int64Array(requests.map { $0.delay.milliseconds }),
             .int64Array(requests.map { $0.job.deadline?.milliseconds }),
             .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
+            .int32Array(requests.map { Int32(clamping: $0.job.priority) }),
+            .textArray(requests.map { $0.job.group?.name }),
+            .boolArray(requests.map { $0.job.group?.onFailure == .skip }),
+            .int64Array(requests.map { $0.job.group?.debounce?.quietTime.milliseconds }),
+            .int64Array(requests.map { $0.job.group?.debounce?.delayMax.milliseconds }),
         ]
     }
 }

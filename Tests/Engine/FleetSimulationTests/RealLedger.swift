@@ -311,6 +311,7 @@ extension ScheduleAnswer {
         case .conflict: "conflict"
         case .cycle: "cycle"
         case .upstreamNotAdded: "upstream not added"
+        case .needsFairMode: "needs the mode fair"
         }
     }
 }

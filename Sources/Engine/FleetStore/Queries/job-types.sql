@@ -19,9 +19,9 @@ where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
 -- name: knownTypes
 -- The names of all known subsystems and types.
 -- $1 at most, of each
-(select name, false as is_type from gaia.subsystem order by name limit $1)
+(select name, false as is_type, mode = 'fair' as is_fair from gaia.subsystem order by name limit $1)
 union all
-(select name, true from gaia.job_type order by name limit $1);
+(select name, true, false from gaia.job_type order by name limit $1);
 
 -- name: jobTypes
 -- The known types. The schema is that of the live worker that started last, if there is one: the table may have the schema of a

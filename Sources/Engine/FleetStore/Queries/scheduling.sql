@@ -5,35 +5,53 @@
 select gaia.enqueue($1, $2::jsonb, $3) as answer;
 
 -- name: schedule
--- Adds delayed jobs with their scheduled rows. A job whose key is taken is not returned.
+-- Adds jobs with their scheduled rows. A job is not added if its key is taken, or if its subsystem's mode cannot give what it asks for.
 -- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
 -- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
--- $13 backoff, $14 urgent
+-- $13 backoff, $14 urgent, $15 priority, $16 group, $17 whether the group skips a failure, $18 debounce and $19 its longest delay in ms
 with wanted as (
     select * from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::bool[]
-    ) as w (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            delay_ms, deadline_ms, backoff, urgent)
+        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::bool[], $15::int4[], $16::text[], $17::bool[], $18::int8[], $19::int8[]
+    ) with ordinality as w (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
+            delay_ms, deadline_ms, backoff, urgent, priority, group_name, group_skips, debounce_ms, debounce_max_ms, number)
+    where priority = 0 and group_name is null or gaia.is_fair(subsystem)
 ), made as (
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject,
-        traceparent, producer, not_before, deadline, backoff, urgent)
+        traceparent, producer, not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
     select subsystem, key, type, 'scheduled', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to,
         correlation_id, subject, traceparent, producer, now() + delay_ms * interval '1 millisecond',
-        deadline_ms * interval '1 millisecond', backoff, urgent
+        deadline_ms * interval '1 millisecond', backoff, urgent, priority, group_name, group_skips,
+        debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond'
     from wanted
     order by subsystem, key
     on conflict (subsystem, key) do nothing
     returning subsystem, key, not_before
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    -- The job of an erased person ends when it is stored.
-    select subsystem, key, coalesce(not_before, now()), case when not_before is null then 'answer' else 'scheduled' end
-    from made order by subsystem, key
+    -- Jobs that are due now get times a microsecond apart, so that the leader stages them in the order of the request.
+    select subsystem, key,
+        coalesce(nullif(not_before, now()), now() - (cardinality($2) - number) * interval '1 microsecond'),
+        -- The job of an erased person ends when it is stored.
+        case when not_before is null then 'answer' else 'scheduled' end
+    from (
+        -- Not a join, which could compare each job with every other.
+        select subsystem, key, max(not_before) as not_before, max(number) as number
+        from (select *, null::int8 as number from made union all select subsystem, key, null, number from wanted) both_lists
+        group by subsystem, key having count(*) = 2
+    ) numbered
+    order by subsystem, key
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
 )
 select subsystem, key from made;
+
+-- name: reservePlaces
+-- Ends the transaction of `SQL.schedule`. Gives the jobs that it has added their places in their groups, and wakes the leader.
+-- $1 subsystems, $2 keys of the jobs that are due now, in the order of their arrival
+select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)), pg_notify('gaia_scheduled_job', '')
+from unnest($1::text[], $2::text[]) with ordinality as w (subsystem, key, number)
+where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = w.subsystem and j.key = w.key);
 
 -- name: normalise
 -- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A

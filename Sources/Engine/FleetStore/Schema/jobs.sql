@@ -357,7 +357,7 @@ for each row execute function gaia.note_subsystems();
 revoke execute on function gaia.note_subsystems from public;
 
 -- Whether the fleet accepts jobs of this type. A subsystem without known types accepts any type. `KnownTypes` in the program
--- follows the same rule. This function and the next run with the owner's rights, since a role that can enqueue need not read
+-- follows the same rule. This function and the next two run with the owner's rights, since a role that can enqueue need not read
 -- these tables.
 create or replace function gaia.takes(the_type text) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
@@ -365,6 +365,13 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
         or exists (select from gaia.subsystem s where s.name = split_part(the_type, '.', 1))
         and not exists (select from gaia.job_type t where split_part(t.name, '.', 1) = split_part(the_type, '.', 1))
 $$;
+
+-- Whether a subsystem is in the mode 'fair'.
+create or replace function gaia.is_fair(the_subsystem text) returns boolean
+language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    return exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair');
+end $$;
 
 -- Why the fleet does not accept a type, and the known type with the most similar name (Levenshtein distance).
 create or replace function gaia.type_refusal(the_type text, out cause text, out hint text)

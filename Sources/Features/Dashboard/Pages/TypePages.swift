@@ -87,7 +87,12 @@ extension DashboardPages {
         let job: HTML = """
             <div class='fields'><label><span>Key <em>required</em></span>
             <input name='key' value='manual-\(String(UInt64.random(in: 0..<1 << 50), radix: 36))' required></label>
-            <label>Subject<input name='subject'></label><label>Delay in seconds<input type='number' name='delay' min='0'></label></div>
+            <label>Subject<input name='subject'></label><label>Delay in seconds<input type='number' name='delay' min='0'></label>
+            <label>Priority, -100 to 100<input type='number' name='priority' min='-100' max='100'></label>
+            <label>Group<input name='group'></label>
+            <label>If it fails in its group<select name='group_failure'><option value=''>block</option><option>skip</option></select></label>
+            <label>Debounce in seconds<input type='number' name='debounce' min='1'></label>
+            <label>Longest debounce in seconds<input type='number' name='debounce_max' min='1'></label></div>
             """
         let inputs: HTML =
             "\(HTML.section("Payload", aside: "Empty fields are left out", form.html))\(HTML.section("Job", job))"
@@ -109,8 +114,9 @@ extension DashboardPages {
             throw PageError("The subject is not valid: \(flaw)")
         }
         let delay = try number("delay", 0...JobDocument.delayMax.components.seconds) ?? 0
-        let given = Job(
+        var given = Job(
             type: type, key: self["key"], payload: Array(payload.text.utf8), subject: subject, producer: "dashboard")
+        try setOrder(of: &given)
         let document = JobDocument(job: given, payload: payload.text, delay: .seconds(delay))
         let job = try dashboard.settings.features.admit(document, from: user).job
         let verdict = try await check(payload, type: type.name)
@@ -123,10 +129,23 @@ extension DashboardPages {
             {
             case .scheduled: return "The job was enqueued."
             case .duplicate: return "The same job exists already."
+            case .needsFairMode: throw PageError(job.modeRefusal)
             case .conflict, .cycle, .upstreamNotAdded:
                 throw PageError("Another job has this key. Choose a different one.", status: 409)
             }
         }
+    }
+
+    private func setOrder(of job: inout Job) throws {
+        let times = 1...JobGroup.Debounce.timeMax.components.seconds
+        do {
+            try job.setOrder(
+                priority: number("priority", -100...100).map { Int($0) },
+                group: self["group"].isEmpty ? nil : self["group"],
+                onFailure: self["group_failure"].isEmpty ? nil : self["group_failure"],
+                debounce: number("debounce", times).map { .seconds($0) },
+                debounceMax: number("debounce_max", times).map { .seconds($0) })
+        } catch let error as InvalidJobDocument { throw PageError("The job is not valid: \(error).") }
     }
 
     /// Checks a payload as a worker would, and returns a sentence that says whether that was possible.
