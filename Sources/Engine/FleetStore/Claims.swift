@@ -46,6 +46,8 @@ package enum ClaimAnswer: Sendable {
     case parked
     /// The key belongs to another job.
     case conflict(type: String)
+    /// The job is new and has an option that its subsystem's mode cannot give. It was not stored.
+    case needsFairMode
     /// The job became free between two statements. Claim it again.
     case again
     /// The claiming epoch has ended.

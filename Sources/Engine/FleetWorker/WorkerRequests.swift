@@ -109,7 +109,7 @@ extension Worker {
                 logger.notice(
                     "\(result.state.rawValue): \(arrival.identity), without being run; gaia job show says why",
                     metadata: .job(arrival.identity, traceparent: arrival.job.traceparent))
-            case .claimed, .again, .fenced, .unreadable: break
+            case .claimed, .again, .fenced, .unreadable, .needsFairMode: break
             }
         }
     }

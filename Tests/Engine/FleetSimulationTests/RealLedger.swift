@@ -288,6 +288,7 @@ extension ClaimAnswer {
         case .conflict: "conflict"
         case .again: "again"
         case .fenced: "fenced"
+        case .needsFairMode: "needs fair mode"
         case .unreadable(let reason): "unreadable: \(reason)"
         }
     }

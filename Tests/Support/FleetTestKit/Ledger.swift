@@ -141,6 +141,7 @@ extension ClaimAnswer {
         case .conflict(let type): "conflict with \(type)"
         case .again: "again"
         case .fenced: "fenced"
+        case .needsFairMode: "needs fair mode"
         case .unreadable: "unreadable"
         }
     }

@@ -155,6 +155,11 @@ extension WorkerCore {
                     arrival, .conflict,
                     "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type or payload. "
                         + "This job was not run: publish it again with a new key")
+            case .needsFairMode:
+                refuse(
+                    arrival, .malformed,
+                    "a job with a priority or a group needs the mode fair; to switch: "
+                        + "gaia subsystem set \(arrival.identity.subsystem) --mode fair")
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
             case .again: again.append(arrival)

@@ -1,0 +1,90 @@
+-- What workers do with the backlog: store delivered jobs, pick jobs, and settle them. The rules are in Schema/backlog.sql.
+
+-- name: storeJobs
+-- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that can start, and the new jobs that are
+-- refused because their options need the mode fair. `SQL.classify` tells about the others.
+-- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
+-- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent,
+-- $15 priorities, $16 groups, $17 whether the group skips, $18 quiet times, $19 longest delays
+with arrived as materialized (
+    select a.*, (a.priority <> 0 or a.group_name is not null)
+        and not exists (select from gaia.subsystem s where s.name = a.subsystem and s.mode = 'fair' offset 0)
+        and not exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) as is_refused
+    from unnest(
+        $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
+        $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::int4[], $16::text[], $17::bool[], $18::int8[], $19::int8[]
+    ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
+            deadline_ms, repeatable, backoff, urgent, priority, group_name, group_skips, debounce_ms, debounce_max_ms)
+), stored as (
+    insert into gaia.job as j (
+        subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
+        deadline, repeatable, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
+    select subsystem, key, type, 'queued', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
+        subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, urgent, priority, group_name,
+        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond'
+    from arrived
+    where not is_refused
+    order by subsystem, key
+    on conflict (subsystem, key) do update set message_seen_at = null
+    where j.type = excluded.type and j.payload_hash = excluded.payload_hash and gaia.is_takeable(j)
+    returning j.subsystem, j.key
+)
+select subsystem, key, true as is_stored from stored
+union all
+select subsystem, key, false from arrived where is_refused;
+
+-- name: admitStored
+-- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival. The reply queue of a
+-- repeat becomes a waiter, since its delivery is acknowledged.
+-- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
+with stored as materialized (
+    select a.*, j.finished_at, (a.reply_to, coalesce(a.correlation_id, a.key))
+        is distinct from (j.reply_to, coalesce(j.correlation_id, a.key)) as is_repeat
+    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as a (subsystem, key, reply_to, correlation_id, number)
+    cross join lateral (
+        -- Only the rows that this transaction has written.
+        select reply_to, correlation_id, finished_at from gaia.job
+        where subsystem = a.subsystem and key = a.key and xmin = pg_current_xact_id_if_assigned()::xid offset 0
+    ) j
+), noted as (
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select subsystem, key, reply_to, coalesce(correlation_id, key) from stored where is_repeat and reply_to is not null
+    order by subsystem, key
+    on conflict do nothing
+    returning 1
+), erased as (
+    -- The job of an erased person ends when it is stored.
+    select gaia.publish_now(subsystem, key) from stored where finished_at is not null
+)
+select cardinality(gaia.admit(subsystem, keys)) as admitted
+from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) s
+-- The backlog is locked last.
+where (select count(*) from noted) + (select count(*) from erased) >= 0;
+
+-- name: commitLazily
+-- This transaction does not wait for the disk. If a crash loses a pick or a settlement, gaia.sweep_backlog repairs that.
+select set_config('synchronous_commit', 'off', true);
+
+-- name: pickJobs
+-- $1 subsystem, $2 types or null; for each request: $3 workers, $4 epochs, $5 request ids, $6 how many; $7, $8 the range of priorities
+select cardinality(keys) as picked, wait_ms
+from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
+
+-- name: takenJobs
+-- The jobs that a request has picked, in the order in which they should start.
+-- $1 worker, $2 epoch, $3 request id
+select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
+    j.backoff, j.urgent, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
+    greatest(0, date_part('epoch', now() - greatest(b.since, j.replayed_at)) * 1000)::int8 as age_ms
+from gaia.backlog b
+cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
+where b.worker = $1 and b.epoch = $2 and b.request = $3
+order by b.taken_at, b.priority desc, b.turn;
+
+-- name: settleJobs
+-- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
+select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, $5::int8 * interval '1 millisecond')::text as nothing;
+
+-- name: backlogStates
+-- $1 subsystems
+select name, gaia.uses_backlog(name) as is_used, gaia.backlog_wait_ms(name) as wait_ms from unnest($1::text[]) as s (name);
