@@ -1,14 +1,26 @@
 import FleetHost
 import FleetModel
+import FleetStore
+import PostgresClient
 
-/// The only job type of a pull subsystem. The fleet checks its payloads, and reads from them who can get a job.
+/// Chooses among the ready jobs of a subsystem with `has_own_choice`, in place of `gaia.pick`.
+package protocol PullChoice: Sendable {
+    /// A statement that takes rows of the backlog for one request, each with a later `taken_at` than the one before.
+    func picking(for owner: WorkerEpoch, request: String, atMost wanted: Int) -> (PostgresStatement, [PostgresValue])
+
+    /// The waiting workers whose claim would probably succeed now: about one for each job.
+    ///
+    /// - Parameter waiting: worker ids, the one that has waited longest first.
+    func match(_ waiting: [Int64], atMost limit: Int, in store: FleetStore) async throws -> [Int64]
+}
+
+/// The only job type of a pull subsystem. The fleet checks its payloads, and the feature decides who gets a job.
 package struct PullType: Sendable {
     let definition: JobDefinition
-    /// The columns of `gaia.task` for a payload, as JSON.
-    let task: @Sendable (String) throws -> String
+    package let choice: @Sendable (PullSettings) -> any PullChoice
 
-    package init(_ definition: JobDefinition, task: @escaping @Sendable (String) throws -> String) {
-        (self.definition, self.task) = (definition, task)
+    package init(_ definition: JobDefinition, choice: @escaping @Sendable (PullSettings) -> any PullChoice) {
+        (self.definition, self.choice) = (definition, choice)
     }
 
     var subsystem: String { definition.type.subsystem }
