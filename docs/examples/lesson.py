@@ -70,8 +70,8 @@ for variable in ("GAIA_URL", "GAIA_TOKEN"):
         sys.exit(f"{variable} is not set.\n\n{__doc__}")
 for number, (title, path) in enumerate(TASKS, 1):
     # The capability keeps real sessions away from these tasks. The priority puts them before real tasks.
-    payload = {"title": title, "lesson": LESSON, "paths": [path], "capabilities": [LESSON], "priority": 100}
-    post("/v1/jobs", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload)
+    payload = {"title": title, "lesson": LESSON, "paths": [path], "capabilities": [LESSON]}
+    post("/v1/jobs", type="session.task.v1", key=f"{LESSON}-{number}", payload=payload, priority=100)
 with concurrent.futures.ThreadPoolExecutor(3) as threads:
     try:
         for ended in concurrent.futures.as_completed([threads.submit(session, name) for name in ("ada", "grace", "linus")]):

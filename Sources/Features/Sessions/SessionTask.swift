@@ -9,9 +9,6 @@ package struct SessionTask: JobParameters, Equatable {
             "title": .string(description: "one line that names the task", lengthMax: titleMax),
             "instructions": .string(description: "what the session should do"),
             "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: PullLimit.name),
-            "priority": .integer(
-                description: "higher numbers go first; 0 when absent", min: priorities.lowerBound,
-                max: priorities.upperBound),
             "capabilities": .array(of: .string(lengthMax: PullLimit.name), description: "what the session must have"),
             "paths": .array(
                 of: .string(lengthMax: pathMax),
@@ -25,8 +22,6 @@ package struct SessionTask: JobParameters, Equatable {
     package var instructions: String?
     /// The group of tasks that it belongs to. Sessions prefer the tasks of their own lesson.
     package var lesson: String?
-    /// From -100 to 100. Higher numbers go first; the default is 0.
-    package var priority: Int?
     /// Only a session that has all of these gets the task.
     package var capabilities: [String]?
     /// Files and directories that the task changes. Tasks whose paths overlap do not run at the same time.
@@ -34,7 +29,7 @@ package struct SessionTask: JobParameters, Equatable {
     package var estimateMinutes: Int?
 
     enum CodingKeys: String, CodingKey, CaseIterable {
-        case title, instructions, lesson, priority, capabilities, paths
+        case title, instructions, lesson, capabilities, paths
         case estimateMinutes = "estimate_minutes"
     }
 
@@ -44,14 +39,13 @@ package struct SessionTask: JobParameters, Equatable {
     static let pathMax = 300
     /// Every claim compares the directories of all running tasks.
     static let depthMax = 20
-    static let priorities = -100...100
     static let estimates = 1...10_080
 
     package init(
-        title: String, instructions: String? = nil, lesson: String? = nil, priority: Int? = nil,
+        title: String, instructions: String? = nil, lesson: String? = nil,
         capabilities: [String]? = nil, paths: [String]? = nil, estimateMinutes: Int? = nil
     ) {
-        (self.title, self.instructions, self.lesson, self.priority) = (title, instructions, lesson, priority)
+        (self.title, self.instructions, self.lesson) = (title, instructions, lesson)
         (self.capabilities, self.paths, self.estimateMinutes) = (capabilities, paths, estimateMinutes)
     }
 
@@ -59,6 +53,9 @@ package struct SessionTask: JobParameters, Equatable {
     package init(from decoder: any Decoder) throws {
         struct Ignored: Decodable { init(from decoder: any Decoder) {} }
         for name in try [String: Ignored](from: decoder).keys.sorted() where CodingKeys(rawValue: name) == nil {
+            if name == "priority" {
+                throw InvalidParameters("'priority' is an option of the job; give it beside the payload, or with --priority")
+            }
             let known = CodingKeys.allCases.map(\.rawValue).joined(separator: ", ")
             throw InvalidParameters("'\(name.prefix(100))' is not a member of a task; allowed are \(known)")
         }
@@ -66,7 +63,6 @@ package struct SessionTask: JobParameters, Equatable {
         title = try members.decode(String.self, forKey: .title)
         instructions = try members.decodeIfPresent(String.self, forKey: .instructions)
         lesson = try members.decodeIfPresent(String.self, forKey: .lesson)
-        priority = try members.decodeIfPresent(Int.self, forKey: .priority)
         capabilities = try members.decodeIfPresent([String].self, forKey: .capabilities)
         paths = try members.decodeIfPresent([String].self, forKey: .paths)
         estimateMinutes = try members.decodeIfPresent(Int.self, forKey: .estimateMinutes)
@@ -87,11 +83,9 @@ package struct SessionTask: JobParameters, Equatable {
                 }
             }
         }
-        for (name, value, range) in [
-            ("priority", priority, Self.priorities), ("estimate_minutes", estimateMinutes, Self.estimates),
-        ] {
-            guard let value, !range.contains(value) else { continue }
-            throw InvalidParameters("'\(name)' must be from \(range.lowerBound) to \(range.upperBound)")
+        if let estimateMinutes, !Self.estimates.contains(estimateMinutes) {
+            throw InvalidParameters(
+                "'estimate_minutes' must be from \(Self.estimates.lowerBound) to \(Self.estimates.upperBound)")
         }
         for path in paths ?? [] where Self.segments(path).count > Self.depthMax {
             throw InvalidParameters(
@@ -108,28 +102,9 @@ package struct SessionTask: JobParameters, Equatable {
         path.utf8.split(separator: UInt8(ascii: "/")).map { String(decoding: $0, as: UTF8.self) }.filter { $0 != "." }
     }
 
-    /// The columns of `gaia.task` for a payload, as JSON. `./src/` and `src` become the same path; the root is `.`.
-    private static func row(of payload: String) throws(InvalidParameters) -> String {
-        let task = try PayloadCoding.decode(Self.self, from: Array(payload.utf8))
-        let paths = (task.paths ?? []).map(segments)
-        func set(_ texts: [String]) -> JSONValue {
-            var seen: Set<ExactText> = []
-            return .array(texts.filter { seen.insert(ExactText($0)).inserted }.sorted().map { .string($0) })
-        }
-        func joined(_ segments: ArraySlice<String>) -> String {
-            segments.isEmpty ? "." : segments.joined(separator: "/")
-        }
-        return JSONValue.object([
-            "title": .string(task.title), "lesson": task.lesson.map { .string($0) } ?? .null,
-            "priority": .number(Double(task.priority ?? 0)), "capabilities": set(task.capabilities ?? []),
-            "paths": set(paths.map { joined($0[...]) }),
-            "prefixes": set(paths.flatMap { path in (0...path.count).map { joined(path.prefix($0)) } }),
-        ]).text()
-    }
-
     /// Describes and checks the type.
     package static let definition = JobDefinition(
         pulled: Self.self, summary: "a task for an AI coding session", retry: RetryPolicy(attemptsMax: 3))
 
-    package static let pullType = PullType(definition) { try row(of: $0) }
+    package static let pullType = PullType(definition) { TaskChoice(affinityWait: $0.affinityWait) }
 }

@@ -1,6 +1,8 @@
 import ArgumentParser
+import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetStatus
 import FleetStore
 import FleetWeb
 import PullWorkersFeature
@@ -11,7 +13,7 @@ package struct SessionsFeature: PullSubsystemFeature {
     package let commandGroup = "Tutoring"
     package let requires = ["pull-workers"]
     package let schema: Schema? = Schema(
-        name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_functions_sql])
+        name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql])
     package let jobTypes = [SessionTask.definition]
     package let pullType = SessionTask.pullType
     package let commands: [any ParsableCommand.Type] = [SessionCommand.self, LessonCommand.self, MCPCommand.self]
@@ -19,4 +21,8 @@ package struct SessionsFeature: PullSubsystemFeature {
     package init() {}
 
     package func web(_ context: WebContext) -> (any WebPart)? { SessionAPI(store: context.store) }
+
+    package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
+        TaskStatus(affinityWait: try settings.settings(PullSettings.self).affinityWait)
+    }
 }

@@ -49,6 +49,7 @@ actor CodingSession {
     /// - Parameter kind: nil for the name of the MCP client.
     init(_ profile: PullProfile, kind: String?, client: PullClient, logger: Logger) {
         self.profile = profile
+        self.profile.continues = true
         self.kind = kind
         self.client = client
         self.logger = logger

@@ -1,5 +1,8 @@
--- AI coding sessions. What decides who gets a task is in the schema of pull workers.
+-- AI coding sessions: the pull workers of the subsystem 'session'. Triggers keep all tables but gaia.lesson in step with the backlog
+-- and with the registrations: see session-functions.sql.
 
+insert into gaia.subsystem (name, mode, is_remote, has_own_choice) values ('session', 'fair', true, true)
+on conflict (name) do update set mode = 'fair', is_remote = true, has_own_choice = true;
 insert into gaia.pull_subsystem values ('session', 3, 600000, true);
 
 -- A lesson groups tasks. It needs a row only to have a title or to be closed.
@@ -8,3 +11,62 @@ create table gaia.lesson (
     title text not null default '',
     closed boolean not null default false
 );
+
+create table gaia.session (
+    worker bigint primary key references gaia.worker on delete cascade,
+    capabilities text[] not null
+);
+
+-- The lessons that a live session prefers: its own, which has no hours, and others at certain hours of the day.
+create table gaia.preference (
+    worker bigint not null references gaia.worker on delete cascade,
+    lesson text not null,
+    starts time,
+    ends time,
+    zone text
+);
+create index preference_lesson on gaia.preference (lesson);
+create index preference_worker on gaia.preference (worker);
+
+-- What the payload of a task says about who gets it. The row is deleted with its job.
+create table gaia.task (
+    key text primary key,
+    lesson text,
+    title text not null,
+    capabilities text[] not null,
+    -- Each begins and ends with a slash. So two tasks overlap if a path of one begins with a path of the other.
+    paths text[] not null,
+    -- The last notes of the sessions that worked on it.
+    notes jsonb not null default '[]'
+) with (fillfactor = 70);
+create index task_lesson on gaia.task (lesson);
+
+-- One row for each task that is 'ready' in the backlog.
+create table gaia.ready_task (
+    key text primary key,
+    -- The hash of the next four columns. A session that can take one task of a bucket can take all, unless their paths are in use or
+    -- their subjects are at a limit. So a claim compares buckets and not tasks.
+    bucket uuid not null,
+    priority smallint not null,
+    lesson text,
+    capabilities text[] not null,
+    -- The session that could not finish this task. Others get it first.
+    last_worker bigint,
+    subject text not null,
+    paths text[] not null,
+    -- The paths and all directories above them.
+    prefixes text[] not null,
+    -- When the task was first due, its place among tasks with the same time, and when it last became ready.
+    since timestamptz not null,
+    turn bigint not null,
+    ready_at timestamptz not null default now()
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index ready_task_bucket on gaia.ready_task (bucket, since, turn);
+
+-- The paths of the tasks that are 'taken' in the backlog.
+create table gaia.used_path (
+    path text collate "C" not null,
+    key text not null
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index used_path_path on gaia.used_path (path);
+create index used_path_key on gaia.used_path (key);

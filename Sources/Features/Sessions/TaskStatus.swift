@@ -1,0 +1,68 @@
+import FleetHost
+import FleetModel
+import FleetStatus
+import FleetStore
+import PostgresClient
+import PullWorkersFeature
+
+/// Tasks that no live session can take.
+package struct StuckTasks: Sendable, Equatable {
+    /// Such as "no session has the capabilities gpu".
+    package let reason: String
+    /// Up to ``FleetOverview/countMax``.
+    package let count: Int
+    /// How long the oldest has waited.
+    package let oldest: Duration
+}
+
+extension FleetStore {
+    /// The 20 reasons with the most tasks. None while the tasks are paused.
+    package func stuckTasks() async throws -> [StuckTasks] {
+        try await pool.execute(SQL.tasksStuck, [.int64(Int64(FleetOverview.countMax))]).map {
+            try StuckTasks(reason: $0.get(0), count: $0.get(1), oldest: .milliseconds($0.get(2, as: Int.self)))
+        }
+    }
+}
+
+/// Says why tasks wait.
+struct TaskStatus: StatusPart {
+    let affinityWait: Duration
+
+    /// Younger tasks do not count as stuck, because their sessions may be starting.
+    private static let stuckAfter: Duration = .seconds(10)
+
+    func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed _: Bool) async throws -> StatusReport {
+        let web = ledger.present.contains(where: \.isRelay) ? "" : "gaia web and "
+        var report = StatusReport()
+        report.alarms = try await store.stuckTasks().filter { $0.oldest >= Self.stuckAfter }.map { stuck in
+            let tasks = stuck.count == 1 ? "1 task has" : "\(Format.capped(stuck.count)) tasks have"
+            return Alarm(
+                .bad, "\(tasks) waited up to \(Format.span(stuck.oldest / .seconds(1))): \(stuck.reason).",
+                "start \(web)such a session; see gaia session list", fault: .offersStuck, place: "subsystem session")
+        }
+        return report
+    }
+
+    func explain(_ job: JobIdentity, _: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {
+        guard job.subsystem == SessionTask.type.subsystem,
+            let row = try await store.pool.execute(SQL.taskExplain, [.text(job.key), .int64(affinityWait.milliseconds)]).first
+        else { return nil }
+        func text(_ column: String) throws -> String? { try row.get(column) }
+        if let reason = try text("stuck") {
+            return ("no-taker", "Nobody can take it: \(reason). Start such a session; see gaia session list.")
+        }
+        if let task = try text("path_task"), let name = try text("path_session") {
+            return ("paths-in-use", "Its paths are used by the task \(task) on the session \(name).")
+        }
+        let free: Int = try row.get("free")
+        if free == 0, try row.get("alone", as: Bool.self) {
+            return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
+        }
+        if let lesson = try text("reserved_for") {
+            return ("reserved", "It is reserved for sessions that prefer the lesson \(lesson), until pull.affinity_wait_ms has passed.")
+        }
+        return free == 0
+            ? ("offered", "It waits for a session, but all that can take it are busy.")
+            : ("offered", "It waits for a claim. Sessions with a free slot for it: \(free).")
+    }
+}
