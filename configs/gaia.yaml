@@ -279,7 +279,7 @@ network:
   connections: 1000
   # How many jobs can wait for a connection; more are postponed.
   waiting: 10000
-  # How long a job waits for a limit (docs/limits.md) before it is postponed.
+  # How long a job waits for a connection of its worker, or a running download for a limit (docs/limits.md).
   limit_wait_ms: 30000
   # Addresses, ranges and host names that jobs can reach although they are not public.
   # allow: [10.20.0.0/16, mirror.internal]

@@ -29,6 +29,8 @@ package struct ConcurrencyLimiter: Limiter {
     private var peakAt: ContinuousClock.Instant
     /// This worker or another gets fewer permits than it wants. So free permits are not kept, but returned at once.
     private var isContended = false
+    /// The last answer gave this worker fewer permits than it wanted.
+    private var isRefused = false
     /// Something has changed, so the next answer may differ.
     private var hasChanged = false
     private var askedAt: ContinuousClock.Instant
@@ -65,8 +67,13 @@ package struct ConcurrencyLimiter: Limiter {
 
     /// Joins the queue. The id becomes the number of the permit.
     package mutating func wait(_ id: Int64, within limit: Duration, now: ContinuousClock.Instant) -> LimitError? {
-        if limit <= .zero, !queue.isEmpty { return .busy(name: name, retryAfter: Self.tick) }
-        queue.append(LimitWaiter(units: 1, began: now, deadline: now + limit), id: id)
+        let waiter = LimitWaiter(units: 1, began: now, deadline: now + limit)
+        // When all permits are in use, one brief waiter is enough to take the next. More of them would only fill the slots.
+        let isFull = isRefused || wanted >= rule.concurrency ?? .max
+        if !queue.isEmpty, waiter.isImpatient || waiter.isBrief && isFull {
+            return .busy(name: name, retryAfter: Self.tick)
+        }
+        queue.append(waiter, id: id)
         peak = max(peak, wanted)
         hasChanged = true
         return nil
@@ -115,7 +122,8 @@ package struct ConcurrencyLimiter: Limiter {
             outcomes.append(.done(id, permit: id))
         }
         // An impatient job fails with the answer to its request, not here.
-        for (id, waiter) in queue.remove(where: { !$1.isImpatient && $1.deadline <= now }) {
+        let isAsking = pending != nil
+        for (id, waiter) in queue.remove(where: { !$1.isImpatient && $1.isLate(now, isAsking: isAsking) }) {
             outcomes.append(.failed(id, lateness(now - waiter.began)))
         }
         if now - peakAt >= Self.tick {
@@ -158,7 +166,8 @@ package struct ConcurrencyLimiter: Limiter {
         case .share(let permits):
             share = permits
             held = max(pending.used, permits)
-            isContended = permits < pending.wanted
+            isRefused = permits < pending.wanted
+            isContended = isRefused
             let served = advance(now)
             let out = queue.remove { id, waiter in waiter.isImpatient && id <= pending.last }
             return served + out.map { .failed($0.id, .busy(name: name, retryAfter: Self.tick)) }

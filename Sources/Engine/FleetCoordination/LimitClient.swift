@@ -72,9 +72,30 @@ package final class LimitClient: JobLimits {
             do {
                 _ = try await wait { $0.spend(Double(units), of: name, within: limit, as: $1, now: .now) }
             } catch LimitError.busy(_, let pause, _) {
+                // In the backlog this job would wait forever, and nobody would see why.
+                guard timeBeyondBurst(units, of: name) <= max(limit, .zero) else {
+                    throw LimitError.unavailable(
+                        name: name,
+                        reason:
+                            "even with a full burst, \(units) units take longer than \(limit); wait longer, or raise the burst"
+                    )
+                }
                 throw LimitError.busy(name: name, retryAfter: pause, units: units)
             }
         }
+    }
+
+    package func spend(_ units: Int, of name: String) async throws {
+        try await spend(units, of: name, within: LimitBound.waitDefault + timeBeyondBurst(units, of: name))
+    }
+
+    private func timeBeyondBurst(_ units: Int, of name: String) -> Duration {
+        state.withLock { $0.table.rule(of: name) }?.timeBeyondBurst(units) ?? .zero
+    }
+
+    package func refund(_ units: Int, of name: String) {
+        guard units > 0, state.withLock({ $0.table.rates[name]?.refund(Double(units)) }) != nil else { return }
+        clockSignal.notify()
     }
 
     package func enter(_ name: String, within limit: Duration) async throws -> LimitPermit {

@@ -87,6 +87,8 @@ struct LimitTable {
         return true
     }
 
+    func rule(of name: String) -> LimitRule? { list.rule(of: name) }
+
     func isLow(_ name: String, now: ContinuousClock.Instant) -> Bool { rates[name]?.isLow(now) ?? false }
 
     // MARK: Limits and closed names

@@ -110,6 +110,9 @@ package struct RateLimiter: Limiter {
         return true
     }
 
+    /// These units go back to the database with the next request.
+    package mutating func refund(_ units: Double) { unused += units }
+
     /// Units that are too old are returned with the next request.
     private mutating func expire(_ now: ContinuousClock.Instant) {
         for index in grants.indices {
@@ -179,9 +182,10 @@ package struct RateLimiter: Limiter {
         }
         expire(now)
         let isFar = end.map { $0 - now > Self.lead } ?? false
+        let isAsking = pending != nil
         let late = queue.remove { _, waiter in
             // It arrived while another job's request was being sent, which took the available units.
-            waiter.isImpatient ? pending == nil && isFar : waiter.deadline <= now
+            waiter.isImpatient ? pending == nil && isFar : waiter.isLate(now, isAsking: isAsking)
         }
         outcomes += late.map { id, waiter in .failed(id, lateness(waiter)) }
         queuedUnits = queue.isEmpty ? 0 : queuedUnits - late.reduce(0) { $0 + $1.waiter.units }

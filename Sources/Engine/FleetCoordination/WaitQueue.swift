@@ -5,6 +5,16 @@ struct LimitWaiter {
     let began, deadline: ContinuousClock.Instant
     /// It does not wait: it fails unless the next request to the database gets its units.
     var isImpatient: Bool { deadline <= began }
+    /// It waits only for a moment, because its job can wait in the backlog.
+    var isBrief: Bool { deadline - began <= LimitBound.waitShort }
+
+    /// Whether its wait is over. A brief wait lasts until the database has answered, so that a slow database cannot send every job
+    /// back to the backlog.
+    func isLate(_ now: ContinuousClock.Instant, isAsking: Bool) -> Bool {
+        deadline + (isBrief && isAsking ? Self.answerTimeMax : .zero) <= now
+    }
+
+    private static let answerTimeMax: Duration = .seconds(5)
 }
 
 /// A queue from which any element can be removed.

@@ -59,6 +59,14 @@ public final class InMemoryLimits: JobLimits {
         }
     }
 
+    /// Returns units of a rate.
+    public func refund(_ units: Int, of name: String) {
+        state.withLock { state in
+            _ = state.buckets[name]?.take(-Double(units), now: .now)
+            state.spent[name, default: 0] -= units
+        }
+    }
+
     /// Takes a permit, and waits for it in real time.
     public func enter(_ name: String, within limit: Duration) async throws -> LimitPermit {
         let number = Mutex<Int64>(0)

@@ -15,6 +15,15 @@ public protocol JobLimits: Sendable {
     /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
     func spend(_ units: Int, of name: String, within limit: Duration) async throws
 
+    /// Takes units of a rate. It waits for at most 100 ms, or for 30 s in a job that is not repeatable. If the units exceed the burst,
+    /// it also waits for the rest of them.
+    ///
+    /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
+    func spend(_ units: Int, of name: String) async throws
+
+    /// Returns units that were just taken and will not be used, for example because the next limit was used up.
+    func refund(_ units: Int, of name: String)
+
     /// Takes a permit. Waits until one is free. Return it with ``leave(_:)``, or use ``withPermit(_:within:isolation:_:)``.
     ///
     /// - Throws: ``LimitError``, or `CancellationError`. Then no permit was taken.
@@ -53,7 +62,8 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
     case busy(name: String, retryAfter: Duration, units: Int = 1)
     /// The limit is closed. It opens again after this time.
     case closed(name: String, reopens: Duration)
-    /// The database did not answer in time. The job is retried after a pause, and uses no attempt.
+    /// The database did not answer in time, or the wait is too short ever to get these units. The job is retried after a pause, and
+    /// uses no attempt.
     case unavailable(name: String, reason: String)
 
     /// What went wrong, for people.
@@ -61,7 +71,7 @@ public enum LimitError: Error, Sendable, Equatable, CustomStringConvertible {
         switch self {
         case .busy(let name, let pause, _): "the limit '\(name)' is used up for another \(pause)"
         case .closed(let name, let pause): "the limit '\(name)' is closed for the whole fleet for another \(pause)"
-        case .unavailable(let name, let reason): "the limit '\(name)' could not be checked: \(reason)"
+        case .unavailable(let name, let reason): "the limit '\(name)' could not be used: \(reason)"
         }
     }
 
@@ -87,7 +97,7 @@ public struct LimitWait: Sendable, Equatable {
     public let name: String
     /// How many units of the limit's rate the job needs.
     public let units: Int
-    /// When the limit was expected to have room again. The job starts earlier if it has.
+    /// In how much time the limit was expected to have room again.
     public let pause: Duration
 
     package init(name: String, units: Int = 1, pause: Duration) {
@@ -119,9 +129,7 @@ package enum LimitBound {
 }
 
 extension JobLimits {
-    /// Takes units of a rate. It waits for at most 100 ms, or for 30 s in a job that is not repeatable.
-    ///
-    /// - Throws: ``LimitError``, or `CancellationError`. Then no units were taken.
+    /// Takes units of a rate, and waits for the default time.
     public func spend(_ units: Int, of name: String) async throws {
         try await spend(units, of: name, within: LimitBound.waitDefault)
     }

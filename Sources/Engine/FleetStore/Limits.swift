@@ -17,6 +17,12 @@ package struct LimitRule: Sendable, Hashable {
         self.burst = burst
         self.concurrency = concurrency
     }
+
+    /// How long a request for these units waits even if the burst is full. At most a day.
+    package func timeBeyondBurst(_ units: Int) -> Duration {
+        guard let rate, let burst else { return .zero }
+        return .seconds(min(max(0, Double(units) - burst) / rate, LimitBound.closeMax / .seconds(1)))
+    }
 }
 
 /// All limits, and the names that are closed, with the remaining time.
@@ -99,8 +105,12 @@ package struct LimitRecord: Sendable, Hashable {
     package let rate: Double?
     package let burst: Double?
     package let concurrency: Int?
-    /// The permits that workers can use now, and how many more they want.
+    /// The permits that workers can use now, and how many more they want. For a subsystem, a type or a subject: its running jobs.
     package let held, short: Int
+    /// The jobs that wait for it in the backlog, counted up to 100,000.
+    package let waiting: Int
+    /// Why the limit may have no effect.
+    package let warning: String?
     /// Recently used units per second. Units used ten seconds ago count a third of those used now.
     package let used: Double
     package let closedUntil: String?
@@ -222,12 +232,17 @@ extension FleetStore {
     ///   - rate: units per second. 0 removes the rate, nil leaves it as it is.
     ///   - burst: if nil and a rate is given, a tenth of a second's worth, but at least 1.
     ///   - concurrency: how many jobs can use the name at the same time. 0 removes this limit, nil leaves it as it is.
-    /// - Throws: `PostgresError` with SQLSTATE 22023 for invalid values.
+    /// - Throws: `PostgresError` with SQLSTATE 22023 for invalid values, and for a limit that can never have an effect.
     package func setLimit(_ name: String, rate: Double?, burst: Double? = nil, concurrency: Int? = nil) async throws {
         func number(_ value: Double?) -> PostgresValue { value.map { .double($0) } ?? .null }
         _ = try await pool.execute(
             SQL.limitSet,
             [.text(name), number(rate), number(burst), concurrency.map { .int32(Int32(clamping: $0)) } ?? .null])
+    }
+
+    /// Why this limit may have no effect. Nil if nothing is known against it.
+    package func limitWarning(_ name: String) async throws -> String? {
+        try await pool.execute(SQL.limitWarning, [.text(name)]).first.flatMap { try $0.get(0, as: String?.self) }
     }
 
     /// - Returns: false if there was none.
@@ -258,6 +273,7 @@ extension FleetStore {
                 name: try row.get(0), rate: try row.get(1), burst: try row.get(2),
                 concurrency: try row.get(3, as: Int32?.self).map(Int.init),
                 held: Int(try row.get(4, as: Int64.self)), short: Int(try row.get(5, as: Int64.self)),
+                waiting: Int(try row.get(9, as: Int64.self)), warning: try row.get(10),
                 used: try row.get(6), closedUntil: try row.get(7, as: PostgresTimestamp?.self)?.iso8601,
                 reason: try row.get(8))
         }

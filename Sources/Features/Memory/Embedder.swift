@@ -145,9 +145,12 @@ struct Embedder: Sendable {
             json: RawJSON(unchecked: try PayloadCoding.encode(request)), timeoutMilliseconds: Int(timeout.milliseconds),
             response: .inline)
         let body: String?
-        do { body = try await api.call(parameters, key: UUID().uuidString, context).body } catch let failure
-            as JobFailure
-        {
+        do {
+            // A search goes on without its vector if a limit is used up, and other jobs would repeat their earlier calls.
+            body = try await LimitBound.$waitDefault.withValue(.seconds(5)) {
+                try await api.call(parameters, key: UUID().uuidString, context).body
+            }
+        } catch let failure as JobFailure where failure.limitWait == nil {
             // A service can quote the text or the key in its error, and failures are stored and logged.
             let status = Int(failure.code.dropFirst("api.".count))
             let message = status.map { "it answered with status \($0)" } ?? failure.message

@@ -33,6 +33,15 @@ struct LimitCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "limit", abstract: "Show and change the limits that the whole fleet shares.",
         discussion: """
+            The name says what is limited:
+
+              subsystem.SUBSYSTEM        the jobs of a subsystem
+              type.TYPE                  the jobs of a type
+              subject.SUBSYSTEM.SUBJECT  the jobs of one subject
+              api.all, api.host.HOST     HTTP calls
+              network.bytes, network.connections, network.host.HOST
+              any other name             handlers that ask for it
+
             A name that ends in .* is a pattern. It applies to each matching name separately: api.host.* limits each host on its \
             own. An exact name overrides patterns, and a longer pattern overrides a shorter one. Changes take effect within a \
             second.
@@ -43,9 +52,9 @@ struct LimitCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "List limits, with their current use and closed names.",
             discussion: """
-                Limits come first, then the names in use that match a pattern. CONCURRENCY is how many calls can run at once. \
-                HELD is how many permits the workers hold now, SHORT how many more they need, and USED/S the current use in \
-                units per second.
+                Limits come first, then the names in use that match a pattern. CONCURRENCY is how many jobs or calls can run at once. \
+                HELD is how many run now, SHORT how many more permits the workers need, WAITING how many jobs wait in the \
+                backlog (counted up to 100,000), and USED/S the current use in units per second.
                 """)
 
         @OptionGroup var settings: SettingsOptions
@@ -65,14 +74,21 @@ struct LimitCommand: AsyncParsableCommand {
                 if limits.isEmpty { return Terminal.print("there are no limits; to set one: gaia limit set") }
                 Terminal.print(
                     Terminal.table(
-                        ["limit", "rate/s", "burst", "concurrency", "held", "short", "used/s", "closed until", "why"],
+                        [
+                            "limit", "rate/s", "burst", "concurrency", "held", "short", "waiting", "used/s",
+                            "closed until", "why",
+                        ],
                         limits.map { limit in
                             [
                                 limit.name, limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
                                 limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
-                                Self.number(limit.used), limit.closedUntil ?? "-", limit.reason ?? "-",
+                                Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
+                                limit.reason ?? "-",
                             ]
                         }))
+                for limit in limits {
+                    if let warning = limit.warning { Terminal.print("warning: \(limit.name) has \(warning)") }
+                }
             }
         }
 
@@ -86,9 +102,12 @@ struct LimitCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Add or change a limit.",
             discussion: """
-                Options that you leave out keep their values. The unit depends on the limit: calls for api.…, bytes for \
-                network.bytes.
+                Options that you leave out keep their values. The unit depends on the name: jobs for subsystem.…, type.… and \
+                subject.…, calls for api.…, bytes for network.bytes. For all names: gaia limit --help
 
+                  gaia limit set subsystem.video --concurrency 8
+                  gaia limit set type.mail.send.v1 --rate 50
+                  gaia limit set 'subject.video.*' --concurrency 2
                   gaia limit set 'api.host.*' --rate 10 --concurrency 4
                   gaia limit set network.bytes --rate 10000000
                 """)
@@ -102,7 +121,7 @@ struct LimitCommand: AsyncParsableCommand {
         @Option(
             name: .long, help: "The largest burst in units; default: what a new rate allows in 0.1 s.")
         var burst: Double?
-        @Option(name: .long, help: "How many calls can run at once; 'none' removes this limit.")
+        @Option(name: .long, help: "How many jobs or calls can run at once; 'none' removes this limit.")
         var concurrency: LimitNumber?
 
         func validate() throws {
@@ -124,6 +143,7 @@ struct LimitCommand: AsyncParsableCommand {
                     limit.concurrency.map { "\(Terminal.grouped($0)) at once" },
                 ].compactMap(\.self)
                 Terminal.print("\(name): \(parts.joined(separator: "; "))")
+                if let warning = limit.warning { Terminal.print("warning: it has \(warning)") }
             }
         }
     }
@@ -148,8 +168,8 @@ struct LimitCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Stop all use of a name for a while, such as calls to a host.",
             discussion: """
-                Jobs do the same when a host answers with Retry-After. Running calls finish. Jobs that need the name are \
-                postponed until it opens again, and do not lose an attempt. A name that is already closed for longer stays \
+                Jobs do the same when a host answers with Retry-After. Running calls finish. Jobs that need the name \
+                wait until it opens again, and do not lose an attempt. A name that is already closed for longer stays \
                 closed for that time.
                 """)
 

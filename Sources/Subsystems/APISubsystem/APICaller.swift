@@ -10,7 +10,7 @@ import Tracing
 /// ```
 ///  slot (HostGate) ▶ breaker ▶ other workers' breakers ▶ the fleet's limits ▶ CurlMulti ▶ ResponseBody ▶ output
 ///   ▲                   │ open        │ open                  │ exhausted       │            │
-///   │                   └─────────────┴── throttled ◀─────────┘                 ├─ failed ───┴─▶ JobFailure, by kind
+///   │                   └─────────────┴── backlog ◀───────────┘                 ├─ failed ───┴─▶ JobFailure, by kind
 ///   └──────────────── release everything, then the same for the next host ──────┘ redirect
 ///  after each hop: breaker and metrics record the result; Retry-After closes the host for the whole fleet
 /// ```
@@ -31,13 +31,16 @@ struct APICaller: Sendable {
     /// - Parameters:
     ///   - key: the same for all attempts. It is sent as the idempotency key, and the name of the body's file is derived from it.
     ///   - inlineBytesMax: the largest body that can be in the output.
+    ///   - onAdmitted: called when the limits have let a request through.
     func call(
-        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext
+        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext,
+        onAdmitted: @escaping @Sendable () -> Void = {}
     ) async throws -> RequestOutput {
         let begin = ContinuousClock.now
         let result: Result<RequestOutput, any Error>
         do {
-            result = .success(try await answered(parameters, key: key, inlineBytesMax: inlineBytesMax, context))
+            result = .success(
+                try await answered(parameters, key: key, inlineBytesMax: inlineBytesMax, context, onAdmitted))
         } catch {
             result = .failure(error)
         }
@@ -52,6 +55,7 @@ struct APICaller: Sendable {
         let fileTarget: ResponseBody.FileTarget?
         let expects: @Sendable (Int) -> Bool
         let context: JobContext
+        let onAdmitted: @Sendable () -> Void
     }
 
     /// The result of one hop.
@@ -63,13 +67,14 @@ struct APICaller: Sendable {
     /// Makes the call and follows its redirects. Each hop is a call to its own host, with that host's limits. Everything that a
     /// hop holds is released before the next one waits, so hosts that redirect to each other cannot cause a deadlock.
     private func answered(
-        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext
+        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext,
+        _ onAdmitted: @escaping @Sendable () -> Void
     ) async throws -> RequestOutput {
         let call = Call(
             inlineBytesMax: inlineBytesMax, fileTarget: try fileTarget(parameters, key: key, context),
             expects: { [expected = parameters.expectedStatus] status in
                 expected?.contains(status) ?? (200...299).contains(status)
-            }, context: context)
+            }, context: context, onAdmitted: onAdmitted)
         let request = try request(parameters, key: key, context)
         var trail: RedirectChain
         do throws(CurlError) { trail = try RedirectChain(request) } catch { throw JobFailure(error) }
@@ -127,10 +132,22 @@ struct APICaller: Sendable {
         }
         if !permit.isProbe { try await checkOtherBreakers(service, context) }
         let limit = LimitName.host(trail.url.host)
-        try await context.limits.spend(1, of: LimitName.all, within: LimitBound.waitDefault)
-        try await context.limits.spend(1, of: limit, within: LimitBound.waitDefault)
-        return try await context.limits.withPermit(limit) {
-            try await exchange(trail, &spent, call, limit, &end)
+        // A job that leaves its slot starts again from its first request, so a redirect waits longer.
+        let wait = trail.redirects > 0 ? max(LimitBound.waitDefault, LimitBound.waitLong) : LimitBound.waitDefault
+        // The permit comes first, because it costs nothing to return it.
+        return try await context.limits.withPermit(limit, within: wait) {
+            try await LimitBound.$waitDefault.withValue(wait) { try await Self.spend(of: limit, context.limits) }
+            call.onAdmitted()
+            return try await exchange(trail, &spent, call, limit, &end)
+        }
+    }
+
+    /// Takes a unit of the host's rate and one of the rate of all calls, or none.
+    private static func spend(of host: String, _ limits: any JobLimits) async throws {
+        try await limits.spend(1, of: host)
+        do { try await limits.spend(1, of: LimitName.all) } catch {
+            limits.refund(1, of: host)
+            throw error
         }
     }
 
@@ -149,8 +166,7 @@ struct APICaller: Sendable {
 
     private static func circuitOpen(_ service: String, _ pause: Duration) -> JobFailure {
         JobFailure(
-            // Spread the retries, so that they do not all come at once.
-            .throttled(retryAfter: max(pause, .milliseconds(100)) * Double.random(in: 1...1.25)),
+            LimitWait(name: LimitName.breaker(service), pause: pause),
             code: "api.circuit-open",
             message: "too many calls to \(service) have failed; the circuit breaker stops calls for another \(pause)")
     }

@@ -59,7 +59,7 @@ package struct NetworkSettings: SettingGroup {
             "How many jobs can wait for a connection; more are postponed."),
         .duration(
             "network.limit_wait_ms", \.limitWait, 0...300_000,
-            "How long a job waits for a limit (docs/limits.md) before it is postponed."),
+            "How long a job waits for a connection of its worker, or a running download for a limit (docs/limits.md)."),
         .value(
             "network.allow", \.addresses, .list, example: "[10.20.0.0/16, mirror.internal]",
             "Addresses, ranges and host names that jobs can reach although they are not public."

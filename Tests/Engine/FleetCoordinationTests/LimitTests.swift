@@ -63,7 +63,7 @@ struct HandlerLimitTests {
         #expect(inside.value.most == 3)
     }
 
-    @Test("A job can close a host for all workers. Jobs that need it are postponed without losing an attempt")
+    @Test("A job can close a host for all workers. Jobs that need it wait without losing an attempt")
     func closing() async throws {
         let definition = Work.definition(Recorder(), retry: RetryPolicy(attemptsMax: 1)) { work, context in
             if work.text == "close" {
@@ -85,7 +85,9 @@ struct HandlerLimitTests {
                 for probe in probes {
                     let state = try await eventually("\(probe.key) to be settled") { () -> String? in
                         let job = try await fleet.job(probe.key)
-                        return job.flatMap { ["succeeded", "retrying"].contains($0.state) ? $0.state : nil }
+                        return job.flatMap {
+                            ["succeeded", "queued"].contains($0.state) && $0.token > 0 ? $0.state : nil
+                        }
                     }
                     if state == "succeeded" { isRefused = false }
                 }
@@ -96,7 +98,40 @@ struct HandlerLimitTests {
             try await fleet.enqueue(Work("a"), key: "a")
             try await eventually("it to be put off") {
                 let job = try await fleet.job("a")
-                return job?.state == "retrying" && job?.errors.contains("limit.closed") == true && job?.attempt == 0
+                return job?.state == "queued" && job?.errors == "[]" && job?.attempt == 0 && job?.token ?? 0 > 0
+            }
+            #expect(try await fleet.store.openLimit("host.a"))
+            #expect(try await fleet.mailbox.reply("a").outcome == "succeeded")
+        }
+    }
+
+    @Test(
+        "Jobs that wait for a limit leave their slots to others, and run when it is lifted", arguments: [true, false])
+    func slots(isRate: Bool) async throws {
+        let gate = Gate()
+        let definition = Work.definition(Recorder(), retry: RetryPolicy(attemptsMax: 1)) { work, context in
+            if work.text == "free" { return work.text }
+            try await context.limits.spend(1, of: "scarce")
+            try await context.limits.withPermit("scarce") { if !isRate { await gate.passIgnoringCancellation() } }
+            return work.text
+        }
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
+            defer { gate.open() }
+            try await fleet.store.setLimit("scarce", rate: isRate ? 0.0001 : nil, concurrency: isRate ? nil : 1)
+            try await fleet.addWorker([definition]) { $0.slotsDefault = 4 }
+            let jobs = try (0..<40).map { try Job(Work("x"), key: "k\($0)", replyTo: fleet.mailbox.replyQueue) }
+            try await fleet.enqueue(jobs)
+            try await fleet.enqueue(Work("free"), key: "free")
+            #expect(try await fleet.mailbox.reply("free").outcome == "succeeded")
+            try await eventually("all but one to wait in the backlog") {
+                try await fleet.store.limits().first?.waiting == 39
+            }
+            gate.open()
+            #expect(try await fleet.store.removeLimit("scarce"))
+            for job in jobs {
+                #expect(try await fleet.mailbox.reply(job.key).outcome == "succeeded")
+                let record = try #require(try await fleet.job(job.key))
+                #expect(record.attempt == 1 && record.errors == "[]")
             }
         }
     }

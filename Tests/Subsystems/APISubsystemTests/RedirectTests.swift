@@ -86,10 +86,12 @@ extension ServerTests {
                 let permit = try await limits.enter("api.host.localhost", within: .zero)
                 let call = try throughRedirect(url, to: "/echo")
                 let waiting = Call { try await api.call(call, context(limits: limits)).status }
-                await waiting.until { limits.spent["api.host.localhost"] != nil }
+                await waiting.until { limits.spent["api.host.127.0.0.1"] != nil }
                 // The call waits for the second host, and has released its slot of the first.
-                #expect(
-                    try await api.call(RequestParameters(url: "\(url)/echo"), context(limits: limits)).status == 200)
+                let direct = try await LimitBound.$waitDefault.withValue(.seconds(600)) {
+                    try await api.call(RequestParameters(url: "\(url)/echo"), context(limits: limits))
+                }
+                #expect(direct.status == 200)
                 limits.leave(permit)
                 #expect(try await waiting.task.value == 200)
             }

@@ -100,6 +100,21 @@ extension ServerTests {
             }
         }
 
+        @Test("A call that one limit stops uses no unit of the others", arguments: ["rate of all", "rate", "permit"])
+        func nothingBurnt(_ usedUp: String) async throws {
+            let host = "api.host.127.0.0.1"
+            let name = usedUp == "rate of all" ? "api.all" : host
+            let limits = InMemoryLimits(
+                rates: usedUp == "permit" ? [:] : [name: .init(perSecond: 0.0001, burst: 1)],
+                concurrency: usedUp == "permit" ? [host: 0] : [:])
+            try await limits.spend(1, of: name)
+            try await withAPI { api async throws in
+                let end = try await api.failure(RequestParameters(url: "http://127.0.0.1:1/"), context(limits: limits))
+                #expect(end.limitWait?.name == name)
+            }
+            #expect(limits.spent.values.reduce(0, +) == 1)
+        }
+
         @Test("The limit on all connections applies across hosts, and a waiting call starts when another ends")
         func connections() async throws {
             let url = try await WebService.shared.value.url

@@ -71,7 +71,10 @@ final class NetworkFixture: Sendable {
             type: Parameters.type, key: key, attempt: Int(token), token: token, subject: nil, traceparent: nil,
             limits: limits, confirm: confirm, report: report)
         let payload = Array(try JSONEncoder().encode(parameters))
-        let output = try await definition(Parameters.type).prepare(payload)(context)
+        // There is no backlog here, so jobs wait for limits where they are.
+        let output = try await LimitBound.$waitDefault.withValue(subsystem.settings.limitWait) {
+            try await definition(Parameters.type).prepare(payload)(context)
+        }
         return try JSONDecoder().decode(Output.self, from: Data(definition(Parameters.type).checked(output).utf8))
     }
 

@@ -137,7 +137,9 @@ begin
     insert into gaia.limit_wait as l (subsystem, name, opens_at, paid_until)
     select the_subsystem, name, at, at
     from (select name, greatest(soon, now() + least(min(pause), '1 day')) as at from wanted group by name) w
-    on conflict on constraint limit_wait_pkey do update set opens_at = greatest(l.paid_until, soon);
+    -- Without a rate or a concurrency, only the pause says when to try again.
+    on conflict on constraint limit_wait_pkey do update
+    set opens_at = greatest(l.paid_until, case when (select r.name from gaia.limit_of(l.name) r) is null then excluded.opens_at else soon end);
     perform pg_notify('gaia_backlog', the_subsystem);
 end $$;
 

@@ -57,6 +57,10 @@ begin
             continue;
         end if;
         rate := rule.rate;
+        if not rule.is_rate_used then
+            update gaia.limit_rule set is_rate_used = true
+            where name = (select r.name from gaia.limit_rule r where r.name = rule.name for no key update skip locked);
+        end if;
         bucket := gaia.limit_bucket_of(asked.name, rule);
         -- Read after the wait for the row's lock; an earlier time could be before the bucket's.
         moment := clock_timestamp();
@@ -130,6 +134,7 @@ declare
     asked record;
     mine gaia.limit_permit;
     in_all integer;
+    is_used boolean;
     others record;
     left_over integer;
     fair integer;
@@ -152,11 +157,15 @@ begin
         -- One transaction at a time can change a name. The bytes of the lock class spell "GAID".
         perform pg_advisory_xact_lock(1195460932, hashtext(asked.name));
         moment := clock_timestamp();
-        select r.concurrency into in_all from gaia.limit_rule r where r.name = asked.rule;
+        select r.concurrency, r.is_concurrency_used into in_all, is_used from gaia.limit_rule r where r.name = asked.rule;
         if in_all is null then
             delete from gaia.limit_permit p where p.name = asked.name and p.worker = of_worker;
             return next;
             continue;
+        end if;
+        if not is_used then
+            update gaia.limit_rule set is_concurrency_used = true
+            where name = (select r.name from gaia.limit_rule r where r.name = asked.rule for no key update skip locked);
         end if;
         select p.* into mine from gaia.limit_permit p where p.name = asked.name and p.worker = of_worker;
         if mine.epoch = of_epoch and mine.turn >= of_turn then
@@ -235,11 +244,57 @@ begin
 end
 $$;
 
+-- Why a limit can never have an effect, or null.
+create or replace function gaia.limit_flaw(of_name text, has_rate boolean, has_concurrency boolean) returns text
+language sql immutable as $$
+    select case
+        when of_name ~ '^subsystem\.' and of_name !~ '^subsystem\.[^.]+$' then 'the limit of a subsystem is called subsystem.SUBSYSTEM'
+        when of_name ~ '^type\.' and of_name !~ '\.(v[0-9]+|\*)$' then 'the limit of a type is called type.TYPE, as in type.api.request.v1'
+        when of_name ~ '^subject\.[^.*]*$' then 'the limit of a subject is called subject.SUBSYSTEM.SUBJECT, or subject.SUBSYSTEM.* for each'
+        when of_name ~ '^api\.breaker\.' then 'circuit breakers only close this name; to limit calls, use api.host.HOST'
+        when has_concurrency and (of_name in ('api.all', 'network.bytes') or of_name ~ '^network\.host\.')
+        then 'this name has only a rate; for a concurrency, use '
+            || case of_name when 'api.all' then 'subsystem.api or api.host.HOST' else 'network.connections' end
+        when has_rate and of_name = 'network.connections' then 'this name has only a concurrency; for a rate, use network.host.HOST'
+    end
+$$;
+
+-- Why a limit has no effect so far, or null. That can change: workers add subsystems and types, and handlers can ask for any name.
+create or replace function gaia.limit_warning(rule gaia.limit_rule) returns text
+language plpgsql stable as $$
+declare
+    part constant text[] := string_to_array(rule.name, '.');
+    bare constant text := regexp_replace(rule.name, '\.\*$', '');
+    unused constant text := concat_ws(' or ',
+        case when rule.rate is not null and not rule.is_rate_used then 'units' end,
+        case when rule.concurrency is not null and not rule.is_concurrency_used then 'a permit' end);
+begin
+    if part[1] in ('subsystem', 'type', 'subject') and part[2] is not null then
+        return case
+            when part[2] = '*' then null
+            when not exists (select from gaia.subsystem s where s.name = part[2])
+            then format('no effect so far: there is no subsystem ''%s''; see: gaia subsystem list', part[2])
+            -- A subsystem without known types accepts any type.
+            when part[1] = 'type' and (
+                select not bool_or(rule.name = any (gaia.limit_patterns('type.' || t.name)))
+                from gaia.job_type t where split_part(t.name, '.', 1) = part[2])
+            then format('no effect so far: there is no type ''%s''; see: gaia types', substr(rule.name, 6)) end;
+    end if;
+    if unused = '' or rule.name ~ '^(api\.(all$|host\.|\*$)|network\.(bytes$|connections$|host\.|\*$))' then
+        return null;
+    end if;
+    return format('no effect so far: no handler has asked for %s of this name', unused) || case
+        when exists (select from gaia.subsystem s where s.name = bare) then '; to limit the subsystem, use the name subsystem.' || bare
+        when bare ~ '\.v[0-9]+$' then '; to limit the type, use the name type.' || bare
+        else '' end;
+end
+$$;
+
 -- The functions from here on are for operators and services. They run with the rights of the schema's owner. A role can call them
 -- only if it was granted that: grant execute on function gaia.limit_set to …
 
 -- Sets or changes a limit. A null leaves that part as it is, and 0 removes it. If you set a rate without a burst, the burst is a
--- tenth of a second's worth, but at least 1.
+-- tenth of a second's worth, but at least 1. A limit that can never have an effect is refused.
 --   select gaia.limit_set('api.host.*', rate => 10);
 --   select gaia.limit_set('network.connections', concurrency => 200);
 create or replace function gaia.limit_set(
@@ -251,6 +306,7 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     rule gaia.limit_rule;
     is_new_rate boolean;
+    flaw text;
 begin
     perform gaia.limit_check_name(limit_set.name, 'limit');
     if limit_set.rate < 0 or limit_set.rate > 1e12 or (limit_set.rate > 0 and limit_set.rate < 1e-6)
@@ -283,6 +339,10 @@ begin
     if rule.rate is null and limit_set.burst is not null then
         raise exception 'a burst needs a rate, and the limit ''%'' has none', limit_set.name
             using errcode = 'invalid_parameter_value';
+    end if;
+    flaw := gaia.limit_flaw(limit_set.name, rule.rate is not null, rule.concurrency is not null);
+    if flaw is not null then
+        raise exception 'the limit ''%'' would have no effect: %', limit_set.name, flaw using errcode = 'invalid_parameter_value';
     end if;
     insert into gaia.limit_rule as r (name, rate, burst, concurrency)
     values (limit_set.name, rule.rate, rule.burst, rule.concurrency)

@@ -301,6 +301,9 @@ create table gaia.limit_rule (
     -- How many jobs can hold a permit at the same time.
     concurrency integer,
     set_at timestamptz not null default now(),
+    -- Whether a handler has ever asked for units of it, and for a permit.
+    is_rate_used boolean not null default false,
+    is_concurrency_used boolean not null default false,
     constraint limit_rule_some check (num_nonnulls(rate, concurrency) > 0 and (rate is null) = (burst is null)),
     -- A single rule with a rate of 0 would make every request for any limit fail.
     constraint limit_rule_range check (

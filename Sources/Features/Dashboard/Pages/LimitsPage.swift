@@ -15,11 +15,12 @@ extension DashboardPages {
             let closed: HTML? = limit.closedUntil.map {
                 " \(HTML.badge("closed", .warning))<small>\(limit.reason ?? "", max: 200) · opens \(HTML.time($0))</small>"
             }
+            let warning: HTML? = limit.warning.map { "<small>\($0, max: 400)</small>" }
             let isRule = limit.rate != nil || limit.concurrency != nil
             return [
-                "<b>\(limit.name, max: 200)</b>\(closed ?? "")",
+                "<b>\(limit.name, max: 200)</b>\(closed ?? "")\(warning ?? "")",
                 limit.concurrency.map { .meter(limit.held, of: $0) } ?? "\(limit.held)",
-                "\(limit.short)", "\(Format.rate(limit.used))", "\(Self.exact(limit.rate))",
+                "\(limit.short + limit.waiting)", "\(Format.rate(limit.used))", "\(Self.exact(limit.rate))",
                 "\(Self.exact(limit.burst))",
                 "\(if: closed != nil, button("Open", "open limit", name))\(if: isRule, button("Remove", "remove limit", name))",
             ]

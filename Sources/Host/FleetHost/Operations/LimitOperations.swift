@@ -8,12 +8,12 @@ package struct LimitView: Codable, Sendable {
     package let name: String
     package let rate, burst: Double?
     package let concurrency: Int?
-    package let held, short: Int
+    package let held, short, waiting: Int
     package let used: Double
-    package let closedUntil, reason: String?
+    package let closedUntil, reason, warning: String?
 
     private enum CodingKeys: String, CodingKey {
-        case name, rate, burst, concurrency, held, short, reason
+        case name, rate, burst, concurrency, held, short, waiting, reason, warning
         case used = "used_per_second"
         case closedUntil = "closed_until"
     }
@@ -22,6 +22,7 @@ package struct LimitView: Codable, Sendable {
         (name, rate, burst, concurrency) = (record.name, record.rate, record.burst, record.concurrency)
         (held, short, used) = (record.held, record.short, record.used)
         (closedUntil, reason) = (record.closedUntil, record.reason)
+        (waiting, warning) = (record.waiting, record.warning)
     }
 }
 
@@ -44,6 +45,14 @@ package struct ListLimits: FleetOperation {
 
 /// Adds or changes a limit. A nil keeps that part, and 0 removes it. The answer is the limit as it is then.
 package struct SetLimit: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let name: String
+        package let rate, burst: Double?
+        package let concurrency: Int?
+        /// Why the limit may have no effect.
+        package let warning: String?
+    }
+
     package static let endpoint = Endpoint(
         .patch, "/v1/limits/{name}", needs: .grant(.operate), members: ["rate", "burst", "concurrency"])
     package let name: String
@@ -70,17 +79,19 @@ package struct SetLimit: FleetOperation {
         }
     }
 
-    package func run(in context: OperationContext) async throws -> SetLimit {
+    package func run(in context: OperationContext) async throws -> Answer {
         try await context.store.setLimit(name, rate: rate, burst: burst, concurrency: concurrency)
         let rule = try await context.store.limitRules().rules.first { ExactText($0.name) == ExactText(name) }
-        return SetLimit(name, rate: rule?.rate, burst: rule?.burst, concurrency: rule?.concurrency)
+        return Answer(
+            name: name, rate: rule?.rate, burst: rule?.burst, concurrency: rule?.concurrency,
+            warning: try await context.store.limitWarning(name))
     }
 
-    package func outcome(of _: SetLimit) -> String? {
+    package func outcome(of answer: Answer) -> String? {
         let parts = [("rate", rate), ("burst", burst), ("concurrency", concurrency.map { Double($0) })].compactMap {
             part, value in value.map { "the \(part) to \(Int(exactly: $0).map { String($0) } ?? String($0))" }
         }
-        return "Set \(parts.joined(separator: " and "))."
+        return "Set \(parts.joined(separator: " and "))." + (answer.warning.map { " It has \($0)." } ?? "")
     }
 }
 

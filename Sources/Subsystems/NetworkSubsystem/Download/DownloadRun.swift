@@ -15,7 +15,7 @@ extension NetworkSubsystem {
             do {
                 return try await metrics.downloading { try await download(parameters, context) }
             } catch {
-                metrics.downloaded(.failed)
+                if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
                 switch error {
                 case let error as FileError: throw JobFailure(error)
                 case let error as CurlError: throw JobFailure(error)
@@ -33,7 +33,9 @@ extension NetworkSubsystem {
         if let present = try await present(target, parameters.ifExists ?? .replace, checks) { return present }
         // First the worker's own limit, so that no slot of the fleet is held while waiting for it.
         return try await semaphore.withPermit(within: settings.limitWait) {
-            try await context.limits.withPermit("network.connections", within: settings.limitWait) {
+            try await context.limits.withPermit("network.connections") {
+                // For the first request. A job that must wait for it has not created a file.
+                try await context.limits.spend(1, of: "network.host.\(try parameters.host())")
                 let part = try await partials.open(
                     target, url: parameters.url, writer: FileWriter(key: context.key, token: context.token))
                 defer { part.close() }

@@ -102,8 +102,10 @@ actor DownloadTransfer {
 
     private func ask() async throws {
         let state = part.state
-        try await context.limits.spend(
-            1, of: "network.host.\(host)", within: subsystem.settings.limitWait)
+        // The first request was counted before the download began.
+        if received.requests > 0 {
+            try await context.limits.spend(1, of: "network.host.\(host)", within: subsystem.settings.limitWait)
+        }
         received.requests += 1
         end = nil
         var headers = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }

@@ -10,11 +10,10 @@ extension NetworkSubsystem {
             timeout: .milliseconds(ProbeParameters.timeoutMillisecondsMax + 60_000)
         ) { [self] (parameters: ProbeParameters, context: JobContext) -> ProbeOutput in
             do {
-                try await context.limits.spend(
-                    1, of: "network.host.\(parameters.host.lowercased())", within: settings.limitWait)
                 return try await semaphore.withPermit(within: settings.limitWait) {
-                    try await context.limits.withPermit("network.connections", within: settings.limitWait) {
-                        try await metrics.probing { try await probe(parameters) }
+                    try await context.limits.withPermit("network.connections") {
+                        try await context.limits.spend(1, of: "network.host.\(parameters.host.lowercased())")
+                        return try await metrics.probing { try await probe(parameters) }
                     }
                 }
             } catch let error as NetworkError {
