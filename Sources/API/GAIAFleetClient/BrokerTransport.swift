@@ -19,8 +19,32 @@ package struct EnqueueReport: Sendable {
     package var isFinal: Bool { ["conflict", "invalid"].contains(status) }
 }
 
-/// The two connections of a client: one publishes, the other has the reply queue. Immediate jobs go directly to their queue, and
-/// scheduled jobs go to the dispatcher.
+/// Keeps the order of groups when jobs are sent in several parts. If a job must be sent again, the later jobs of its group are not
+/// sent: they would overtake it.
+package struct GroupGaps {
+    private var groups: Set<JobIdentity> = []
+
+    package init() {}
+
+    /// - Returns: a report for each job, in the same order.
+    package mutating func send(
+        _ documents: [JobDocument], with send: ([JobDocument]) async throws -> [EnqueueReport]
+    ) async throws -> [EnqueueReport] {
+        let isHeld = documents.map { $0.isImmediate && $0.job.groupIdentity.map(groups.contains) == true }
+        var sent = try await send(zip(documents, isHeld).filter { !$1 }.map(\.0))[...]
+        let held = EnqueueReport(
+            status: "failed", message: "an earlier job of its group was not enqueued; send both again")
+        let reports = isHeld.map { $0 ? held : sent.removeFirst() }
+        for (document, report) in zip(documents, reports)
+        where document.isImmediate && !report.isSafe && !report.isFinal {
+            if let group = document.job.groupIdentity { groups.insert(group) }
+        }
+        return reports
+    }
+}
+
+/// The two connections of a client: one publishes, the other has the reply queue. Immediate jobs go directly to their queue.
+/// Scheduled jobs, and those with a priority or a group, go to the dispatcher.
 ///
 /// After a reconnect it publishes the jobs again whose results are still expected. A worker recognises such a repeat by its key and
 /// runs nothing. It replies with the stored result, or when the job ends.
@@ -140,7 +164,7 @@ package final class BrokerTransport: JobTransport {
         }
         // Only the dispatcher can refuse a job together with its upstream job.
         let dependencies = RequestDependencies(documents)
-        let isDirect = documents.indices.map { documents[$0].isImmediate && !dependencies.isUpstream($0) }
+        let isDirect = documents.indices.map { documents[$0].isDirect && !dependencies.isUpstream($0) }
         var now = await producer.enqueue(zip(documents, isDirect).filter(\.1).map(\.0.job))[...]
         var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
         var reports = isDirect.map { $0 ? EnqueueReport(now.removeFirst()) : later.removeFirst() }
@@ -222,6 +246,7 @@ extension EnqueueReport {
         var dependencies = RequestDependencies(documents)
         var reports = [EnqueueReport?](repeating: nil, count: documents.count)
         var open = dependencies.upstreamFirst[...]
+        var gaps = GroupGaps()
         while !open.isEmpty {
             var (part, bytes): ([Int], Int) = ([], 0)
             while let line = open.first, part.count < jobsMax,
@@ -234,11 +259,11 @@ extension EnqueueReport {
             }
             let jobs = part.map { line in
                 let document = documents[line]
-                guard document.isImmediate, dependencies.isUpstream(line) else { return document }
+                guard document.isDirect, dependencies.isUpstream(line) else { return document }
                 // With a delay, the job goes to the ledger, which reports a conflict.
                 return JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1))
             }
-            for (line, report) in zip(part, try await send(jobs)) {
+            for (line, report) in zip(part, try await gaps.send(jobs, with: send)) {
                 reports[line] = report
                 guard !report.isSafe else { continue }
                 for refusal in dependencies.refuseDependents(of: line) {

@@ -12,6 +12,11 @@ public struct JobOptions: Sendable, Equatable {
     public var backoff: Backoff?
     /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
     public var isUrgent: Bool
+    /// From -100 to 100; jobs with a higher one start first. Any value but 0 needs the mode `fair` and a running dispatcher.
+    public var priority: Int
+    /// The jobs of a group run one at a time, in the order in which they were sent. This needs the mode `fair` and a running
+    /// dispatcher.
+    public var group: JobGroup?
     /// The user or group that the job is for.
     public var subject: String?
     /// The jobs that it waits for, such as `["api/order-17"]`. This needs a running dispatcher.
@@ -20,10 +25,12 @@ public struct JobOptions: Sendable, Equatable {
     /// Creates options. They are checked when the job is sent.
     public init(
         delay: Duration? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil, backoff: Backoff? = nil,
-        isUrgent: Bool = false, subject: String? = nil, after: [Upstream] = []
+        isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil, subject: String? = nil,
+        after: [Upstream] = []
     ) {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
         (self.backoff, self.isUrgent, self.subject, self.after) = (backoff, isUrgent, subject, after)
+        (self.priority, self.group) = (priority, group)
     }
 
     /// Checks and encodes the parameters.
@@ -38,12 +45,14 @@ public struct JobOptions: Sendable, Equatable {
         }
         (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
         (job.isUrgent, job.producer) = (isUrgent, producer)
+        (job.priority, job.group) = (priority, group)
         return job
     }
 
     /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
     package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
         do {
+            if let flaw = job.flawInOrder { throw InvalidJobDocument(flaw) }
             let document = JobDocument(
                 job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
             _ = try JobDocument(Array(document.line.utf8))

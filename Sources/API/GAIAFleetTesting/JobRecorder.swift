@@ -12,6 +12,8 @@ import Synchronization
 ///
 /// Keys work as in the fleet. A repeat is not recorded again, and gets the result of the first job. A different job with the same key
 /// is not recorded either, and its result is the rejection `conflict`.
+///
+/// Priorities and groups are checked and recorded. They have no effect here: no job waits for another of its group, or replaces one.
 public struct JobRecorder: Sendable {
     /// It checks jobs and calls middleware like any other client. You do not have to run it.
     public let client: FleetClient

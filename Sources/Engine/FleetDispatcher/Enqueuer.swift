@@ -126,7 +126,7 @@ extension JobDocument {
 /// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
 /// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
 ///
-/// So is a job with a priority or a group. It keeps its order there, and does not wait behind the jobs in the broker.
+/// So is a job with a priority or a group: see `JobDocument.isDirect`.
 package struct Enqueuer: Sendable {
     /// What to do with an immediate job that the ledger already has.
     package enum Repeats: Sendable {
@@ -223,7 +223,7 @@ package struct Enqueuer: Sendable {
                         "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
                 } else if document.cron != nil {
                     schedules.append(entry)
-                } else if document.isImmediate, !document.job.needsBacklog, !dependencies.isUpstream(index) {
+                } else if document.isDirect, !dependencies.isUpstream(index) {
                     now.append(entry)
                 } else {
                     later.append(entry)
@@ -298,7 +298,7 @@ package struct Enqueuer: Sendable {
             lines[entry.line].message = answer.remark
             lines[entry.line].nextAt = answer.nextAt
             return nil
-        } catch  where error is UnknownZone || DatabaseFault.isData(error) {
+        } catch  where error is UnknownZone || error is InvalidJobDocument || DatabaseFault.isData(error) {
             lines[entry.line].status = .invalid
             lines[entry.line].message = "\(error)"
             return nil

@@ -38,6 +38,10 @@ public struct JobDocument: Sendable, Equatable {
     /// Whether the job is due now. Otherwise it is stored in the ledger until it is due.
     package var isImmediate: Bool { cron == nil && after.isEmpty && (delay ?? .zero) <= .zero }
 
+    /// Whether the job can be published to its subsystem's queue. One with a priority or a group goes to the ledger instead. There
+    /// it is checked against the mode, keeps its order, and does not wait behind the jobs in the broker.
+    package var isDirect: Bool { isImmediate && !job.needsBacklog }
+
     /// A copy with a changed job.
     package func with(_ change: (inout Job) throws -> Void) rethrows -> JobDocument {
         var job = job

@@ -80,6 +80,9 @@ extension Job {
         return nil
     }
 
+    /// Its group's name together with the subsystem, which is unique in the fleet.
+    package var groupIdentity: JobIdentity? { group.map { JobIdentity(subsystem: type.subsystem, key: $0.name) } }
+
     /// Why a subsystem in the mode `fifo` refuses this job, which ``needsBacklog``.
     package var modeRefusal: String {
         SubsystemMode.refusal(of: group == nil ? "a job with a priority" : "a job with a group", in: type.subsystem)

@@ -186,6 +186,7 @@ extension JobContext {
             do {
                 if let next { identity = try Upstream.identity(next) }
                 for job in jobs {
+                    if let flaw = job.flawInOrder { throw InvalidJobDocument("\(job.identity): \(flaw)") }
                     documents.append(JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: nil))
                 }
             } catch {

@@ -31,6 +31,10 @@ package struct JobRecord: Sendable {
     /// The producer's own backoff.
     package let backoff: String?
     package let isUrgent: Bool
+    package let priority: Int
+    package let group: JobGroup?
+    /// The key of the debounced job that ran in its place.
+    package let replacedBy: String?
     package let traceparent: String?
     /// `waiting` or `blocked` if the job waits for other jobs. Its state is then `scheduled`.
     package let wait: String?
@@ -110,6 +114,8 @@ extension FleetStore {
                 output: try row.get("output"), errors: try row.get("errors"),
                 progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
                 backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
+                priority: Int(try row.get("priority", as: Int16.self)), group: try JobGroup(row),
+                replacedBy: try row.get("replaced_by"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"))
         }
     }

@@ -34,6 +34,14 @@ extension JobRecord {
         json.member("crashes", crashes)
         add("backoff", backoff)
         json.member("urgent", json: isUrgent ? "true" : "false")
+        json.member("priority", priority)
+        add("group", group?.name)
+        add("group_failure", group?.onFailure.rawValue)
+        if let debounce = group?.debounce {
+            json.member("debounce_ms", debounce.quietTime.milliseconds)
+            json.member("debounce_max_ms", debounce.delayMax.milliseconds)
+        }
+        add("replaced_by", replacedBy)
         json.endObject()
         return json.bytes
     }

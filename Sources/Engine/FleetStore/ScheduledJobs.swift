@@ -324,3 +324,16 @@ extension FleetStore {
         ]
     }
 }
+
+extension JobGroup {
+    /// Reads the columns `group_name`, `group_skips`, `debounce_ms` and `debounce_max_ms`. Nil if the row has no group.
+    init?(_ row: PostgresRow) throws {
+        guard let name = try row.get("group_name", as: String?.self) else { return nil }
+        let delayMax = try row.get("debounce_max_ms", as: Int64?.self).map { Duration.milliseconds($0) }
+        self.init(
+            name, onFailure: try row.get("group_skips", as: Bool.self) ? .skip : .block,
+            debounce: try row.get("debounce_ms", as: Int64?.self).map {
+                Debounce(quietTime: .milliseconds($0), delayMax: delayMax)
+            })
+    }
+}

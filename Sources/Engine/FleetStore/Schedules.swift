@@ -34,15 +34,16 @@ package struct CronSchedule: Sendable {
     fileprivate func isSame(as record: CronRecord) -> Bool {
         let given: [String?] = [
             cron.catchUp.rawValue, cron.overlap.rawValue, job.type.name, job.replyTo, job.correlationID, job.subject,
-            job.backoff?.description,
+            job.backoff?.description, job.group?.name,
         ]
         let stored: [String?] = [
             record.catchUp, record.overlap, record.type, record.replyTo, record.correlationID, record.subject,
-            record.backoff,
+            record.backoff, record.group?.name,
         ]
         return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
             && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
             && (job.attemptsMax, job.deadline, job.isUrgent) == (record.attemptsMax, record.deadline, record.isUrgent)
+            && job.priority == record.priority && job.group == record.group
     }
 }
 
@@ -53,6 +54,8 @@ package struct CronRecord: Sendable {
     package let attemptsMax: Int?
     package let deadline: Duration?
     package let isUrgent: Bool
+    package let priority: Int
+    package let group: JobGroup?
     package let paused: Bool
     /// Why the leader has paused it.
     package let fault: String?
@@ -77,6 +80,7 @@ package struct CronRecord: Sendable {
         (catchUp, overlap) = try (row.get("catch_up"), row.get("overlap"))
         (replyTo, correlationID) = try (row.get("reply_to"), row.get("correlation_id"))
         (subject, backoff, isUrgent) = try (row.get("subject"), row.get("backoff"), row.get("urgent"))
+        (priority, group) = try (Int(row.get("priority", as: Int16.self)), JobGroup(row))
         let attempts = Int(try row.get("attempts_max", as: Int32.self))
         attemptsMax = attempts == 0 ? nil : attempts
         deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
@@ -200,6 +204,9 @@ extension FleetStore {
         if let stored = try await self.schedule(named: job.key), schedule.isSame(as: stored) {
             return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
         }
+        if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
+            throw InvalidJobDocument(job.modeRefusal)
+        }
         let clock = try await pool.execute(SQL.zoneNow, [.text(cron.zone)])
         guard let text = try clock.first?.get(0, as: String.self), let now = CivilMinute(text),
             let first = cron.expression.next(after: now)
@@ -220,7 +227,13 @@ extension FleetStore {
                 job.deadline.map { .int64($0.milliseconds) } ?? .null, optional(job.backoff?.description),
                 .bool(job.isUrgent),
             ]
-            let row = try await session.execute(SQL.cronPut, values).only()
+            let debounce = job.group?.debounce
+            let order: [PostgresValue] = [
+                .int32(Int32(clamping: job.priority)), optional(job.group?.name), .bool(job.group?.onFailure == .skip),
+                debounce.map { .int64($0.quietTime.milliseconds) } ?? .null,
+                debounce.map { .int64($0.delayMax.milliseconds) } ?? .null,
+            ]
+            let row = try await session.execute(SQL.cronPut, values + order).only()
             return CronPutAnswer(
                 isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
                 skipped: skipped)

@@ -20,9 +20,12 @@ struct EnqueueCommand: AsyncParsableCommand {
 
             Each line of the file is one job:
               {"type": "gaia.noop.v1", "key": "one", "payload": {}, "delay_ms": 5000}
-            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, and \
+            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, priority, \
+            group, group_failure, debounce_ms, debounce_max_ms, and \
             "after": ["SUBSYSTEM/KEY"] for jobs that must succeed first. A line with \
             "cron": {"every": "30 7 * * mon-fri"} creates a schedule; the key is its name.
+
+            A job with a delay, a priority or a group needs a running dispatcher. The jobs of a group keep the order of the file.
 
             The idempotency key makes it safe to repeat a command: if you do not know whether it worked, run it again. \
             Exit status 1 if a job was not enqueued, or if it failed while you waited for it.
@@ -173,16 +176,18 @@ struct EnqueueCommand: AsyncParsableCommand {
         // The jobs that wait or are waited for. They are sent last and together, so that a refusal reaches all of them.
         var workflows: [(number: Int, document: JobDocument)] = []
         var (invalid, refused): ([InvalidJobDocument], [(job: JobIdentity, isFinal: Bool)]) = ([], [])
+        var gaps = GroupGaps()
         func flush() async throws {
             let start = ContinuousClock.now
             let outcomes = try await documents.map(\.document).sendAccepted(
-                invalid: invalid, refused: refused, sender.send)
+                invalid: invalid, refused: refused
+            ) { try await gaps.send($0, with: sender.send) }
             defer { documents = [] }
             for ((number, document), outcome) in zip(documents, outcomes) {
                 counts[outcome.status, default: 0] += 1
                 if !outcome.isSafe {
                     isComplete = false
-                    if upstream == nil, document.cron == nil {
+                    if upstream?.contains(document.job.identity) ?? true, document.cron == nil {
                         refused.append((document.job.identity, outcome.isFinal))
                     }
                     Terminal.error("line \(number): \(outcome.status): \(outcome.message ?? "")")
@@ -205,7 +210,10 @@ struct EnqueueCommand: AsyncParsableCommand {
             if line.bytes.allSatisfy({ $0 == 0x20 || $0 == 0x09 || $0 == 0x0D }) { continue }
             do {
                 let document = try JobDocument(line.bytes).with { $0.producer = $0.producer ?? "gaia enqueue" }
-                if let upstream, !document.after.isEmpty || upstream.contains(document.job.identity) {
+                // A job of a group must keep its place in the file.
+                if let upstream,
+                    !document.after.isEmpty || document.job.group == nil && upstream.contains(document.job.identity)
+                {
                     workflows.append((line.number, document))
                 } else {
                     documents.append((line.number, document))

@@ -142,7 +142,7 @@ package struct EnqueueSession: JobSender {
     private func publish(_ documents: [JobDocument], withResults: Bool) async throws -> [EnqueueReport] {
         // The dispatcher compares the others.
         let dependencies = RequestDependencies(documents)
-        let lines = documents.indices.filter { documents[$0].isImmediate && !dependencies.isUpstream($0) }
+        let lines = documents.indices.filter { documents[$0].isDirect && !dependencies.isUpstream($0) }
         let direct = lines.map { documents[$0] }
         let standing = await compareWithLedger(direct)
         var known = [EnqueueResult?](repeating: nil, count: documents.count)
@@ -155,7 +155,7 @@ package struct EnqueueSession: JobSender {
         var reports = known.map { $0.map { EnqueueReport(status: $0.status.rawValue, message: $0.message) } }
         let sent = try await transport.enqueue(open.map { documents[$0] }, withResults: withResults, within: left)
         for (line, report) in zip(open, sent) where reports[line] == nil || withResults || !report.isSafe {
-            let isUnchecked = standing == nil && report.status == "queued" && !withResults
+            let isUnchecked = standing == nil && documents[line].isDirect && report.status == "queued" && !withResults
             reports[line] = isUnchecked ? EnqueueReport(status: report.status, message: Self.unchecked) : report
         }
         return reports.compactMap(\.self)

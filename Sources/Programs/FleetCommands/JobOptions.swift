@@ -13,6 +13,19 @@ struct JobOptions: ParsableArguments {
     var backoff: String?
     @Flag(name: .long, help: "Run the job before all jobs that are not urgent.")
     var urgent = false
+    @Option(
+        name: .long, parsing: .unconditional, help: "From -100 to 100; higher ones start first. Needs the mode fair.")
+    var priority: Int?
+    @Option(name: .long, help: "The jobs of a group run one at a time, in order. Needs the mode fair.")
+    var group: String?
+    @Option(
+        name: .long,
+        help: ArgumentHelp("What the group does if the job fails for good; default: block.", valueName: "block|skip"))
+    var groupFailure: String?
+    @Option(duration: "Replace the job that waits in the group, and start when no other has arrived for this time.")
+    var debounce: Duration?
+    @Option(duration: "The longest delay of a debounce; default: ten times --debounce.")
+    var debounceMax: Duration?
     @Option(name: .long, help: ArgumentHelp("A queue that gets the result.", valueName: "queue"))
     var replyTo: String?
     @Option(name: .long, help: "Copied into the result; default: the job's key.")
@@ -21,8 +34,8 @@ struct JobOptions: ParsableArguments {
     var subject: String?
 
     var isEmpty: Bool {
-        !urgent && attempts == nil && deadline == nil
-            && [backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
+        !urgent && attempts == nil && priority == nil && [deadline, debounce, debounceMax].allSatisfy { $0 == nil }
+            && [group, groupFailure, backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
     }
 
     func apply(to job: inout Job) throws(ProcessFailure) {
@@ -39,5 +52,9 @@ struct JobOptions: ParsableArguments {
         }
         (job.deadline, job.attemptsMax, job.isUrgent) = (deadline, attempts, urgent)
         (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
+        do {
+            try job.setOrder(
+                priority: priority, group: group, onFailure: groupFailure, debounce: debounce, debounceMax: debounceMax)
+        } catch { throw ProcessFailure(.usage, error.description) }
     }
 }

@@ -34,7 +34,14 @@ package struct JobView {
         }
         if self["crashes"] != "0" { add("crashes", "\(self["crashes"]) workers died while they ran it") }
         add("backoff", members["backoff"]?.plain)
-        if self["urgent"] == "true" { add("priority", "urgent") }
+        let priority =
+            (self["urgent"] == "true" ? ["urgent"] : []) + (Int(self["priority"]) ?? 0 == 0 ? [] : [self["priority"]])
+        if !priority.isEmpty { add("priority", priority.joined(separator: ", ")) }
+        add("group", members["group"].map { "\($0.plain) (on failure: \(self["group_failure"]))" })
+        if let quiet = Int(self["debounce_ms"]), let longest = Int(self["debounce_max_ms"]) {
+            add("debounce", "\(Backoff.text(.milliseconds(quiet))), at most \(Backoff.text(.milliseconds(longest)))")
+        }
+        add("replaced", members["replaced_by"].map { "by \(identity.subsystem)/\($0.plain)" })
         for (title, name) in [
             ("subject", "subject"), ("producer", "producer"), ("reply to", "reply_to"), ("created", "created_at"),
             ("not before", "not_before"), ("deadline", "deadline_at"), ("claimed", "claimed_at"),

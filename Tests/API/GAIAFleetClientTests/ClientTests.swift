@@ -88,6 +88,46 @@ struct ClientTests {
         }
     }
 
+    @Test(
+        "The jobs of a group run in the order of the call, and a repeat gets the result. The mode fifo refuses them at once"
+    )
+    func group() async throws {
+        try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
+            try await client(fleet.place.amqp).withConnection { client in
+                let options = JobOptions(priority: 3, group: JobGroup("g"))
+                let refused = try await thrown { try await client.send(work("a"), key: "a", options: options) }
+                #expect(refused?.description.contains("gaia subsystem set test --mode fair") == true)
+                let invalid = try await thrown {
+                    try await client.send(work("a"), key: "a", options: JobOptions(priority: 101))
+                }
+                #expect(invalid?.description.contains("from -100 to 100") == true)
+
+                try await fleet.store.setMode(.fair, of: "test")
+                let keys = (0..<20).reversed().map { "\($0)" }
+                for _ in 0..<2 {
+                    let handles = try await client.send(keys.map { (work($0), $0) }, options: options)
+                    #expect(try await handles.values(within: testTimeout).map(\.text) == keys)
+                }
+                #expect(recorder.runs.map(\.context.key) == keys)
+            }
+        }
+    }
+
+    @Test("After a job of a group was not enqueued, the later parts of a request leave out that group")
+    func gaps() async throws {
+        let documents = [("a1", "a"), ("b1", "b"), ("a2", "a"), ("b2", "b")].map { key, group in
+            JobDocument(
+                job: Job(type: Work.type, key: key, payload: [], group: JobGroup(group)), payload: "{}", delay: nil)
+        }
+        var sent: [String] = []
+        let reports = try await EnqueueReport.inParts(documents, jobsMax: 2, bytesMax: .max) { part in
+            sent += part.map(\.job.key)
+            return part.map { EnqueueReport(status: $0.job.key == "a1" ? "unknown" : "queued") }
+        }
+        #expect(sent == ["a1", "b1", "b2"])
+        #expect(reports.map(\.status) == ["unknown", "queued", "failed", "queued"])
+    }
+
     @Test("Each way in which a job can fail has its own error")
     func failures() async throws {
         let definition = Work.definition(recorder) { work, _ in

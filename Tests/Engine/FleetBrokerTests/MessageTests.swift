@@ -34,6 +34,47 @@ struct JobMessageTests {
         #expect(try Job(delivery(job.message()), payloadBytesMax: 100) == job)
     }
 
+    @Test("A job with a group has its own routing key, which a dead letter keeps")
+    func grouped() throws {
+        var job = full
+        job.priority = -7
+        #expect(job.message().routingKey == "api.request.v1")
+        job.group = JobGroup("ä", onFailure: .skip, debounce: .init(quietTime: .seconds(1)))
+        var message = job.message()
+        #expect(message.routingKey == "ordered.api.request.v1")
+        message.properties.type = nil
+        #expect(try Job(delivery(message), payloadBytesMax: 100) == job)
+        let dead = Rejection(.malformed, "no").deadLetter(delivery(message), worker: "w", frameMax: 131_072)
+        let letter = DeadLetter(delivery(dead))
+        #expect(letter.type == "api.request.v1")
+        #expect(try Job(delivery(try #require(letter.original)), payloadBytesMax: 100) == job)
+    }
+
+    @Test("A bad priority, group or debounce is rejected with the reason")
+    func badOrder() {
+        let (plain, ordered, group) = ("api.request.v1", "ordered.api.request.v1", AMQPValue.string("g"))
+        let cases: [(String, [String: AMQPValue], String)] = [
+            (plain, [JobHeader.priority: .int(101)], "from -100 to 100"),
+            (plain, [JobHeader.priority: .string("5")], "from -100 to 100"),
+            (plain, [JobHeader.group: group], "routing key ordered.api.request.v1"),
+            ("urgent.api.request.v1", [JobHeader.group: group], "routing key ordered.api.request.v1"),
+            (plain, [JobHeader.debounce: .int(5)], "needs a group"),
+            (plain, [JobHeader.groupFailure: .string("skip")], "needs a group"),
+            (ordered, [:], "x-gaia-group is missing"),
+            (ordered, [JobHeader.group: .string("")], "1 to 200 bytes"),
+            (ordered, [JobHeader.group: .string(String(repeating: "g", count: 201))], "1 to 200 bytes"),
+            (ordered, [JobHeader.group: group, JobHeader.groupFailure: .string("stop")], "'block' or 'skip'"),
+            (
+                ordered, [JobHeader.group: group, JobHeader.debounce: .int(5), JobHeader.debounceMax: .int(4)],
+                "at least"
+            ),
+        ]
+        for (routingKey, headers, words) in cases {
+            let rejected = rejection { ($0.routingKey, $0.properties.headers) = (routingKey, headers) }
+            #expect(rejected?.reason == .malformed && rejected?.description.contains(words) == true, "\(words)")
+        }
+    }
+
     @Test("A job's message is persistent and mandatory, and its routing key is the type")
     func message() {
         let message = full.message()

@@ -41,7 +41,7 @@ struct EntranceFuzzTests {
 
     private static let members = [
         #""delay_ms":1"#, #""deadline_ms":1"#, #""max_attempts":3"#, #""backoff":"fixed 1ms""#, #""urgent":true"#,
-        #""subject":"s""#,
+        #""subject":"s""#, #""priority":5"#, #""group":"g""#, #""group_failure":"skip""#, #""debounce_ms":1"#,
         #""reply_to":"reply""#, #""correlation_id":"c""#, #""cron":{"every":"0 0 1 1 *","zone":"UTC"}"#,
         #""key":"again""#,
     ]

@@ -8,7 +8,8 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason = 'held')
         then nullif(j.not_before, gaia.never()) end as not_before, j.deadline_at,
     j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
-    j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent,
+    j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
+    (extract(epoch from j.debounce) * 1000)::int8 as debounce_ms, (extract(epoch from j.debounce_max) * 1000)::int8 as debounce_max_ms,
     gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
 from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s
 cross join lateral (select * from gaia.job where subsystem = s.name and key = $2 offset 0) j

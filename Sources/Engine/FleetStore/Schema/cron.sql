@@ -102,14 +102,17 @@ begin
     -- by hand.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, urgent)
+        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
     values (
         the_subsystem, the_key, c.type, 'scheduled', c.attempts_max, c.payload, c.reply_to, c.correlation_id, c.subject,
-        the_producer, now(), c.deadline, c.backoff, c.urgent)
+        the_producer, now(), c.deadline, c.backoff, c.urgent, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max)
     on conflict (subsystem, key) do nothing;
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
         on conflict do nothing;
+        if c.group_name is not null then
+            perform gaia.reserve_places(array[the_subsystem], array[the_key]);
+        end if;
     -- After a restore of the database, a message that survived in the broker can have created the schedule's own job.
     elsif not exists (select from gaia.job where subsystem = the_subsystem and key = the_key and producer = the_producer) then
         return false;

@@ -4,6 +4,7 @@
 -- Enqueues a job in the caller's transaction. The job is published after the commit, and never if the transaction is rolled back.
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-17');
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-18', delay => interval '5 minutes');
+--   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-19', group_name => 'customer-7', priority => 5);
 -- Returns 'scheduled', or 'duplicate' if the same job exists already. A different job with the same key is an error:
 -- unique_violation (23505). So is a malformed type or key, or a type that the fleet does not know: invalid_parameter_value
 -- (22023). An unknown type is an error and not a warning, because hardly any program reads warnings, and the job would wait for
@@ -11,13 +12,15 @@
 create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false
+    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
 declare
     answer text := gaia.enqueue_known(
-        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent);
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
+        group_failure, debounce, debounce_max);
     refusal record;
 begin
     -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
@@ -29,11 +32,35 @@ begin
 end
 $$;
 
+-- Raises an error unless these options are valid. `Job.setOrder` in the program has the same rules.
+create or replace function gaia.check_order(
+    priority integer, group_name text, group_failure text, debounce interval, debounce_max interval, urgent boolean) returns void
+language plpgsql immutable as $$
+declare
+    flaw constant text := case
+        when group_failure not in ('block', 'skip') then 'the rule for a failure in a group must be ''block'' or ''skip'''
+        when debounce is null and debounce_max is not null then 'a longest delay needs a debounce; give the quiet time too'
+        when group_name is null and debounce is not null then 'a debounce needs a group; name one'
+        when group_name is null and group_failure is not null then 'a rule for a failure in a group needs a group; name one'
+        when priority is null or priority not between -100 and 100 then 'the priority must be a whole number from -100 to 100'
+        when octet_length(group_name) not between 1 and 200 or group_name ~ '[\x01-\x1f\x7f]'
+            then 'the name of a group must be 1 to 200 bytes of printable text; hash a longer one'
+        when group_name is not null and urgent then 'a job of a group cannot be urgent, because it must not overtake; give it a priority'
+        when debounce not between '1 millisecond' and '24 hours' then 'the quiet time of a debounce must be from 1 ms to a day'
+        when debounce_max not between debounce and '24 hours'
+            then 'the longest delay of a debounce must be at least its quiet time, and at most a day' end;
+begin
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
 -- Does what gaia.enqueue does, without the check that the fleet knows the type.
 create or replace function gaia.enqueue_known(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false
+    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
@@ -45,7 +72,7 @@ declare
     is_same boolean;
 begin
     if type is null or type !~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' or octet_length(type) > 120
-        or octet_length(the_subsystem) > 40 or the_subsystem = 'urgent' then
+        or octet_length(the_subsystem) > 40 or the_subsystem in ('urgent', 'ordered') then
         raise exception '''%'' is not a job type', type using errcode = 'invalid_parameter_value',
             hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, as in api.request.v1';
     end if;
@@ -70,13 +97,20 @@ begin
         raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
             hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
     end if;
+    if priority is distinct from 0 or num_nonnulls(group_name, group_failure, debounce, debounce_max) > 0 then
+        perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max, urgent);
+        if debounce is not null then
+            debounce_max := coalesce(debounce_max, least(debounce * 10, '24 hours'));
+        end if;
+    end if;
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, urgent)
+            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
-            'sql', now() + delay, deadline, backoff, urgent)
+            'sql', now() + delay, deadline, backoff, urgent, priority, group_name, group_failure is not distinct from 'skip', debounce,
+            debounce_max)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
         exit when made;
@@ -86,6 +120,14 @@ begin
         exit when found;
     end loop;
     if made then
+        -- Only a new job is refused: a repeat is a duplicate in any mode. An unknown type gets its own error.
+        if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
+            raise exception 'a job with a % needs the mode fair; to switch: gaia subsystem set % --mode fair',
+                case when group_name is null then 'priority' else 'group' end, the_subsystem using errcode = 'invalid_parameter_value';
+        end if;
+        if group_name is not null then
+            perform gaia.reserve_places(array[the_subsystem], array[key]);
+        end if;
         -- The job of an erased person ends when it is stored.
         delay := case when has_ended then '0' else delay end;
         insert into gaia.scheduled_job (subsystem, key, due_at, reason)

@@ -377,6 +377,11 @@ create table gaia.cron (
     deadline interval,
     backoff text,
     urgent boolean not null default false,
+    priority smallint not null default 0 check (priority between -100 and 100),
+    group_name text check (octet_length(group_name) between 1 and 200),
+    group_skips boolean not null default false,
+    debounce interval,
+    debounce_max interval,
     -- Which ticks to make up for if no dispatcher ran: none of them, the last one, or all.
     catch_up text not null default 'last' check (catch_up in ('skip', 'last', 'all')),
     -- What a tick does while an earlier job of the schedule has not ended.

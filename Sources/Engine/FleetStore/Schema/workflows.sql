@@ -131,7 +131,8 @@ end $$;
 create or replace function gaia.enqueue_after(
     after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false
+    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
@@ -150,7 +151,7 @@ begin
     end if;
     select e into flawed
     from jsonb_array_elements(after) e, lateral (select coalesce(e ->> 'job', e #>> '{}') as job) n
-    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^urgent/' and strpos(n.job, '/') <= 41
+    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^(urgent|ordered)/' and strpos(n.job, '/') <= 41
         and octet_length(n.job) - strpos(n.job, '/') <= 200
         and case jsonb_typeof(e) when 'object'
             then e - 'job' - 'always' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean' else true end
@@ -160,10 +161,16 @@ begin
         raise exception '% in ''after'' does not name a job', left(flawed::text, 300) using errcode = 'invalid_parameter_value',
             hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY", "always": true}';
     end if;
-    answer := gaia.enqueue(type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent);
+    answer := gaia.enqueue(
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
+        group_failure, debounce, debounce_max);
     if after = '[]' then
         return answer;
     elsif answer = 'scheduled' then
+        if group_name is not null then
+            -- It joins its group when it is released. Until then it must not hold up the jobs that it waits for.
+            delete from gaia.backlog b where b.key = enqueue_after.key and b.subsystem = the_subsystem and b.state = 'new';
+        end if;
         if not gaia.make_wait(the_subsystem, key, after) then
             raise exception '%/% would wait for itself', the_subsystem, key using errcode = 'invalid_parameter_value',
                 hint = 'remove the cycle from ''after''';
@@ -212,11 +219,18 @@ begin
         -- An earlier attempt may have done all this.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
-    for child in select j from jsonb_array_elements(jobs) j order by split_part(j ->> 'type', '.', 1), j ->> 'key' loop
+    -- By key, which is the order of locks. But the jobs of groups must arrive in the order of the list.
+    for child in
+        select j from jsonb_array_elements(jobs) with ordinality as e (j, number)
+        order by case when j ? 'group' then number end, split_part(j ->> 'type', '.', 1), j ->> 'key'
+    loop
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
-            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent') = 'scheduled' then
+            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent',
+            coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
+            (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
+            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond') = 'scheduled' then
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent
             where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';
         end if;

@@ -97,10 +97,16 @@ extension DashboardPages {
             value.map { "<a href='\(address("/jobs", [name: $0]))'>\($0, max: 400)</a>" }
         }
         func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
+        let priority = (record.isUrgent ? ["urgent"] : []) + (record.priority == 0 ? [] : [String(record.priority)])
+        let replacement: HTML? = record.replacedBy.map {
+            "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
+        }
         let facts: [(name: String, value: HTML?)] = [
             ("Type", search("type", record.type)), ("Subject", personal(search("subject", record.subject))),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
-            ("Worker", text(record.worker)), ("Priority", text(record.isUrgent ? "urgent" : nil)),
+            ("Worker", text(record.worker)),
+            ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),
+            ("Group", personal(text(record.group?.name))), ("Replaced by", replacement),
             ("Backoff", text(record.backoff)),
             ("Producer", personal(text(record.producer))), ("Reply to", personal(text(record.replyTo))),
             ("Correlation id", personal(text(record.correlationID))),

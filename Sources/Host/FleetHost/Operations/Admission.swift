@@ -10,7 +10,7 @@ extension Features {
     /// Decides whether a caller can send a job. Every job that comes with a token passes here, by whichever route.
     ///
     /// - Parameter isGranted: whether a grant of the route replaces `enqueue:TYPE`. It does not in a shared subsystem.
-    /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys of the user's own.
+    /// - Returns: the job to enqueue. A user's job has the user as its subject, and keys and groups of the user's own.
     package func admit(_ document: JobDocument, from caller: Caller, isGranted: Bool = false) throws -> JobDocument {
         let type = document.job.type
         try refuseInternal(type)
@@ -45,10 +45,11 @@ extension Features {
                 try caller.require(Grant("read", subsystem))
             }
         }
-        guard !Caller.isOwnKey(document.job.key) || caller.ownKey(document.job.key) == document.job.key else {
+        let names = [document.job.key, document.job.group?.name].compactMap(\.self)
+        guard names.allSatisfy({ !Caller.isOwnKey($0) || caller.ownKey($0) == $0 }) else {
             throw Problem(
                 .forbidden, code: "reserved_key",
-                "a key that begins with u-HASH- belongs to one principal; choose another")
+                "a key or a group that begins with u-HASH- belongs to one principal; choose another")
         }
         for feature in on { try feature.admit(document.job, from: caller) }
         return document
@@ -88,6 +89,13 @@ extension Features {
             ).problem
         }
         if document.cron == nil { job.key = try key(job.key) }
+        // Otherwise a user could block the groups of others.
+        if let name = job.group?.name { job.group?.name = caller.ownKey(name) }
+        if let flaw = job.flawInOrder {
+            throw EnqueueResult(
+                key: document.job.key, type: job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)"
+            ).problem
+        }
         let after = try document.after.map { upstream in
             let name = try Upstream.identity(upstream.job)
             return Upstream(JobIdentity(subsystem: name.subsystem, key: try key(name.key)), always: upstream.always)

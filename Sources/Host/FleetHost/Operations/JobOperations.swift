@@ -63,7 +63,9 @@ extension OperationContext {
     fileprivate func document(of record: JobRecord) -> RawJSON {
         let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
         if owns(record) && has(Grant("read", record.type)) || !hides(record.type) { return whole }
-        let hidden = ["payload", "output", "errors", "progress", "subject", "producer", "reply_to", "correlation_id"]
+        let hidden = [
+            "payload", "output", "errors", "progress", "subject", "group", "producer", "reply_to", "correlation_id",
+        ]
         var json = JSONWriter()
         json.beginObject()
         for (name, value) in whole.members ?? [] where !hidden.contains(name) {

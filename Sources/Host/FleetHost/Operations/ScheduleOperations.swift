@@ -21,6 +21,9 @@ package struct ScheduleView: Codable, Sendable {
     package let replyTo, correlationID, subject: String?
     package let deadline: Int64?
     package let attemptsMax: Int?
+    package let priority: Int
+    package let group, groupFailure: String?
+    package let debounce, debounceMax: Int64?
     package let urgent, paused: Bool
     package let skipped: Int
     /// Nil in lists.
@@ -28,6 +31,10 @@ package struct ScheduleView: Codable, Sendable {
 
     private enum CodingKeys: String, CodingKey {
         case name, every, zone, overlap, type, state, backoff, fault, payload, subject, urgent, paused, skipped
+        case priority, group
+        case groupFailure = "group_failure"
+        case debounce = "debounce_ms"
+        case debounceMax = "debounce_max_ms"
         case catchUp = "catch_up"
         case nextAt = "next_at"
         case waitsFor = "waits_for"
@@ -48,16 +55,22 @@ package struct ScheduleView: Codable, Sendable {
         let readable = context.hides(record.type) ? nil : record
         payload = readable.map { RawJSON(unchecked: $0.payload) }
         (replyTo, correlationID, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
+        (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
+        debounce = record.group?.debounce?.quietTime.milliseconds
+        debounceMax = record.group?.debounce?.delayMax.milliseconds
     }
 
     /// What it does and its state, for people. The payload and the times are left to the caller.
     package var facts: [(String, String)] {
+        func time(_ milliseconds: Int64?) -> String? { milliseconds.map { Backoff.text(.milliseconds($0)) } }
         let facts: [(String, String?)] = [
             ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", every), ("zone", zone),
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
-            ("deadline", deadline.map { Backoff.text(.milliseconds($0)) }),
+            ("deadline", time(deadline)),
             ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),
             ("reply to", replyTo), ("correlation id", correlationID), ("subject", subject),
+            ("priority", priority == 0 ? nil : String(priority)), ("group", group), ("group failure", groupFailure),
+            ("debounce", time(debounce)), ("debounce max", time(debounceMax)),
         ]
         return facts.compactMap { name, value in value.map { (name, $0) } }
     }
