@@ -462,7 +462,7 @@ extension Ledger {
         return job.waitsForJobs ? "waiting" : job.state == .scheduled && job.isDue ? "due" : job.state.rawValue
     }
 
-    fileprivate func context(_ key: String, _ attempt: Ownership) -> JobContext {
+    func context(_ key: String, _ attempt: Ownership) -> JobContext {
         JobContext(
             type: "test.do.v1", key: key, attempt: attempt.attempt, token: attempt.token, subject: nil,
             traceparent: nil,

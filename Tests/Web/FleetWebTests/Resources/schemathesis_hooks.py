@@ -55,6 +55,10 @@ def filter_failure(context, failure, case, response):
     is_after_rule = response.status_code == 422 and any(map(response.text.count, after_rules))
     rules = "bytes", "cannot stem", "'vector' and 'model'"
     is_memory_rule = case.path.startswith("/memories") and response.status_code in (400, 422) and any(map(response.text.count, rules))
+    # Priorities and groups need the mode fair, names count bytes, and some options depend on each other.
+    order_rules = "needs the mode fair", "the name of a group must be", "cannot be urgent", "at least its quiet time"
+    if response.status_code == 422 and any(map(response.text.count, order_rules)):
+        return False
     # Names count bytes, the parts of a type have their own limits, and a limit needs a member that is not too small.
     control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be"
     if response.status_code in (400, 422) and any(map(response.text.count, control_rules)):
