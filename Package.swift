@@ -491,7 +491,7 @@ let package = Package(
                 "FleetConfiguration", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetObservability", "FleetDoctor",
                 "FleetStatus", "FleetPages", "FleetProfiler", "ProcessSubsystem", "CurlClient", "CLinux", arguments,
                 metrics, "GAIAFleetClient", "GAIAFleetMonitoring", "FleetHost",
-            ], texts: ["Queries"]),
+            ]),
         // What is deployed.
         programs.executable(
             "gaia", ["AllFeatures", "FleetCommands", "FleetHost", "FleetModel", arguments], linkerSettings: deployed),

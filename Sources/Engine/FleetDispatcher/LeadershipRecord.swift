@@ -88,6 +88,25 @@ package final class LeadershipRecord: Sendable {
         state.withLock { if $0.term != nil { $0.fleet[duty] = samples } }
     }
 
+    /// Reports the gauges `gaia_backlog_NAME` in the same way.
+    func measured(_ backlogs: [BacklogRecord]) {
+        let gauges: [(name: String, help: String, value: (BacklogRecord) -> Double)] = [
+            ("waiting_jobs", "Jobs that wait in the backlog.", { Double($0.waiting) }),
+            ("ready_jobs", "Jobs in the backlog that a worker can pick now.", { Double($0.ready) }),
+            ("oldest_seconds", "Age of the oldest job that a worker can pick now.", { $0.oldestSeconds }),
+            ("blocked_groups", "Groups whose first job has failed for good.", { Double($0.blockedGroups) }),
+            ("unserved_types", "Types with ready jobs that no live worker runs.", { Double($0.unservedTypes.count) }),
+        ]
+        let samples = gauges.flatMap { gauge in
+            backlogs.map {
+                MetricSample(
+                    "gaia_backlog_\(gauge.name)", .gauge, help: "\(gauge.help) Only the leader reports it.",
+                    [("subsystem", $0.subsystem.name)], value: gauge.value($0))
+            }
+        }
+        state.withLock { if $0.term != nil { $0.fleet["backlogs"] = samples } }
+    }
+
     private func meter(_ duty: String) -> (time: CoreMetrics.Timer, failures: Counter) {
         meters.withLock { meters in
             if let known = meters[duty] { return known }

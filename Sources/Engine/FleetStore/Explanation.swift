@@ -44,6 +44,10 @@ package struct JobDiagnostics: Sendable {
     package let progress: (fraction: String, note: String?)?
     /// Repeats that wait for its result.
     package let waiters: Int
+    /// The key of the debounced job that ran in its place.
+    package let replacedBy: String?
+    /// Nil if it is not in the backlog.
+    package let place: BacklogPlace?
 }
 
 extension FleetStore {
@@ -88,6 +92,7 @@ extension FleetStore {
             scheduledReason: try text("scheduled_reason"), isDue: try row.get("is_due", as: Bool?.self) ?? false,
             cancelRequest: cancelRequest, pause: pause, awaitedLock: lock, heldLocks: try text("locks_held"),
             progress: try text("fraction").map { ($0, try text("note")) },
-            waiters: Int(try row.get("waiters", as: Int64.self)))
+            waiters: Int(try row.get("waiters", as: Int64.self)), replacedBy: try text("replaced_by"),
+            place: try await place(of: identity))
     }
 }

@@ -1,7 +1,41 @@
 import FleetModel
 import PostgresClient
 
+/// A row of `gaia.subsystem`.
+package struct SubsystemRecord: Sendable, Equatable {
+    package let name: String
+    package let mode: SubsystemMode
+    /// Whether remote workers serve it.
+    package let isRemote: Bool
+    /// Whether a feature chooses among its jobs. Then its subjects have no shares.
+    package let hasOwnChoice: Bool
+
+    package init(name: String, mode: SubsystemMode, isRemote: Bool = false, hasOwnChoice: Bool = false) {
+        (self.name, self.mode, self.isRemote, self.hasOwnChoice) = (name, mode, isRemote, hasOwnChoice)
+    }
+
+    init(_ row: PostgresRow) throws {
+        self.init(
+            name: try row.get("name"), mode: try row.get("mode", as: String.self) == "fair" ? .fair : .fifo,
+            isRemote: try row.get("is_remote"), hasOwnChoice: try row.get("has_own_choice"))
+    }
+}
+
 extension FleetStore {
+    package static let weights = 0.01...1_000.0
+    /// The most subjects of a subsystem with another weight than 1.
+    package static let weightsMax = 10_000
+
+    package func subsystemRecords() async throws -> [SubsystemRecord] {
+        try await pool.execute(SQL.subsystemList, [.int64(Int64(Self.typesMax))]).map { try SubsystemRecord($0) }
+    }
+
+    /// Lets Swift workers serve a subsystem, and adds it if it is unknown. It keeps its mode.
+    package func serveDirectly(_ subsystem: String) async throws {
+        try await remember(subsystems: [subsystem])
+        try await pool.execute(SQL.subsystemServeDirectly, [.text(subsystem)])
+    }
+
     /// Sets where the new jobs of a subsystem wait, and adds the subsystem if it is unknown. Jobs that wait already stay where they are.
     ///
     /// - Returns: false if remote workers serve it and the mode is `fifo`. Then nothing has changed.
@@ -9,4 +43,37 @@ extension FleetStore {
     package func setMode(_ mode: SubsystemMode, of subsystem: String) async throws -> Bool {
         try await pool.execute(SQL.subsystemSetMode, [.text(subsystem), .text(mode.rawValue)]).only().get(0)
     }
+
+    /// The name of a schedule of the subsystem whose jobs need the mode `fair`, or nil.
+    package func scheduleThatNeedsFair(in subsystem: String) async throws -> String? {
+        try await pool.execute(SQL.subsystemFairSchedule, [.text(subsystem)]).first?.get(0)
+    }
+
+    /// - Parameter subject: empty for the jobs without a subject.
+    /// - Returns: false if the subsystem has ``weightsMax`` other weights. Then nothing has changed.
+    @discardableResult
+    package func setWeight(_ weight: Double, of subject: String, in subsystem: String) async throws -> Bool {
+        try await pool.execute(
+            SQL.weightSet, [.text(subsystem), .text(subject), .double(weight), .int64(Int64(Self.weightsMax))]
+        ).only().get(0)
+    }
+
+    /// The weights other than 1, sorted by subject.
+    package func weights(in subsystem: String, atMost limit: Int = weightsMax) async throws -> [SubjectWeight] {
+        try await pool.execute(SQL.weightList, [.text(subsystem), .int64(Int64(limit))]).map {
+            SubjectWeight(subject: try $0.get(0), weight: try $0.get(1))
+        }
+    }
+
+    /// Lets the group of a failed job go on without it.
+    ///
+    /// - Returns: false if the job blocks no group.
+    package func skipBlocked(_ job: JobIdentity) async throws -> Bool {
+        try await pool.execute(SQL.skipBlocked, [.text(job.subsystem), .text(job.key)]).only().get(0)
+    }
+}
+
+package struct SubjectWeight: Codable, Sendable, Equatable {
+    package let subject: String
+    package let weight: Double
 }

@@ -35,6 +35,7 @@ final class Dashboard: Sendable {
         action("run now") { try $0.runNow() }
         action("replay") { try await $0.replay() }
         action("resolve") { try $0.resolve() }
+        action("skip") { try $0.skip() }
         action("drop") { try $0.drop() }
         action("replay group") { try $0.replayGroup() }
         action("stop replay") { $0.stopReplay() }
@@ -51,6 +52,7 @@ final class Dashboard: Sendable {
         action("release lock") { $0.releaseLock() }
         part.remedyLinks = [
             ("gaia dead", "<a href='/failures'>Show failures</a>"), ("gaia resume", "<a href='/types'>Show pauses</a>"),
+            ("gaia backlog", "<a href='/backlog'>Show backlog</a>"),
         ]
         part.background = { await self.watch.run { await $0.run() } }
         return part
@@ -69,6 +71,7 @@ final class Dashboard: Sendable {
                 "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
             PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
+            PageRoute("/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
             PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
             PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
             PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),

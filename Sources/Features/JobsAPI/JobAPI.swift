@@ -62,6 +62,7 @@ package final class JobAPI: WebPart {
                 ListFailures.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,
+                SetMode.self, ListBacklogs.self, SetWeight.self, SkipJob.self,
                 ListLimits.self, SetLimit.self, RemoveLimit.self, CloseLimit.self, OpenLimit.self,
             ])
     }

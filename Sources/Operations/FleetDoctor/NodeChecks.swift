@@ -116,7 +116,7 @@ enum NodeChecks {
     private static func isServed(_ subsystem: String, _ deployment: Deployment) -> Bool {
         // gaia web acknowledges a message at once.
         guard let fleet = deployment.database?.fleet else { return !deployment.needs.webSubsystems.contains(subsystem) }
-        if fleet.backlog(of: subsystem) != nil { return false }
+        if fleet.isRemote(subsystem) { return false }
         let workers = fleet.workers.filter(\.isDirect)
         return workers.isEmpty || workers.contains { $0.subsystems.contains(subsystem) }
     }

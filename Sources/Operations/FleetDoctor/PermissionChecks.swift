@@ -39,7 +39,7 @@ enum PermissionChecks {
                 roles[consumer.user, default: []].insert(.dispatcher)
             } else if consumer.queue.hasPrefix(FleetBroker.jobsQueue("")) {
                 let isWeb =
-                    fleet.map { $0.backlog(of: FleetBroker.subsystem(ofQueue: consumer.queue)) != nil }
+                    fleet.map { $0.isRemote(FleetBroker.subsystem(ofQueue: consumer.queue)) }
                     ?? waiting.contains(consumer.user)
                 roles[consumer.user, default: []].insert(isWeb ? .web : .worker)
             }

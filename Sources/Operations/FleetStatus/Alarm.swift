@@ -201,6 +201,15 @@ struct AlarmRules {
                     .warning, "\(what) blocked, because an upstream job has failed.",
                     "to see why: gaia job explain \(example)"))
         }
+        for backlog in ledger.backlogs {
+            guard let key = backlog.blockingKey else { continue }
+            let (name, count) = (backlog.subsystem.name, backlog.blockedGroups)
+            let what =
+                count == 1
+                ? "A group of \(name) is blocked, because \(name)/\(key) has failed."
+                : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have failed."
+            alarms.append(Alarm(.warning, what, "replay or skip; to see the jobs: gaia backlog list \(name)"))
+        }
         for pause in ledger.pauses {
             let reason = pause.reason.isEmpty ? "" : ": \(pause.reason)"
             let isFleet = pause.scope == Pauses.fleet

@@ -129,7 +129,7 @@ extension Fault {
     package static let claimsStalled = Fault(
         "claims-stalled", .error, "A worker has received jobs and has free slots, but claims none.", hasAlarm: true)
     package static let queueUnserved = Fault(
-        "queue-unserved", .error, "A queue has jobs, but no worker serves it.", hasAlarm: true)
+        "queue-unserved", .error, "A queue or a backlog has jobs, but no worker serves it.", hasAlarm: true)
     package static let webAbsent = Fault(
         "web-absent", .error, "A subsystem that gaia web serves has jobs in its queue, but no gaia web takes them.",
         hasAlarm: true)

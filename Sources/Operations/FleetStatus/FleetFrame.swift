@@ -11,8 +11,8 @@ package struct FleetFrame: Sendable {
         package let consumers: Int?
         /// Unacknowledged deliveries, from the broker or else from the workers' last reports.
         package let unacknowledged: Int?
-        /// If it has one, the three numbers above include its waiting jobs, and count its workers and running jobs.
-        package let backlog: Backlog?
+        /// If it has one, the three numbers above include its waiting and running jobs, and remote workers.
+        package let backlog: BacklogRecord?
         package let rates: SubsystemRates?
         package let isPaused: Bool
     }
@@ -71,10 +71,13 @@ package struct FleetFrame: Sendable {
             let loads = present.flatMap(\.load).filter { $0.name == name }
             let reported = ledger == nil ? nil : loads.reduce(0) { $0 + $1.busy + $1.waiting }
             let backlog = ledger?.backlog(of: name)
+            let remote = backlog?.subsystem.isRemote == true ? backlog : nil
+            // What workers report includes the jobs that they have picked.
+            let unsettled = sum(own.map(\.unacknowledged)).map { $0 + (backlog?.running ?? 0) }
             return SubsystemRow(
                 name: name, ready: sum(own.map(\.ready) + [backlog?.waiting]),
-                consumers: backlog?.workers ?? sum(own.map(\.consumers)),
-                unacknowledged: backlog?.running ?? sum(own.map(\.unacknowledged)) ?? reported, backlog: backlog,
+                consumers: remote?.workers ?? sum(own.map(\.consumers)),
+                unacknowledged: remote?.running ?? unsettled ?? reported, backlog: backlog,
                 rates: rates[name],
                 isPaused: pauses.isPaused(subsystem: name))
         }

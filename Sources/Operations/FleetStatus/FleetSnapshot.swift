@@ -9,6 +9,7 @@ package struct LedgerSnapshot: Sendable {
     package var pauses: [PauseRecord]
     /// All subsystems that ever had a worker.
     package var subsystems: Set<String>
+    package var backlogs: [BacklogRecord] = []
     /// One for each feature that has a ``StatusPart``.
     package var reports: [StatusReport] = []
     /// See ``StatusParts/offSubsystems``.
@@ -24,6 +25,7 @@ package struct LedgerSnapshot: Sendable {
         self.init(
             overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
             subsystems: try await store.knownTypes().subsystems)
+        backlogs = try await store.backlogs()
         offSubsystems = parts.offSubsystems
         for part in parts.all { reports.append(try await part.report(store, self, isDetailed: isDetailed)) }
     }
@@ -32,7 +34,9 @@ package struct LedgerSnapshot: Sendable {
     package var present: [WorkerRecord] { workers.filter { $0.state != "gone" } }
     package var paused: Pauses { Pauses(pauses.map(\.scope)) }
 
-    package func backlog(of subsystem: String) -> Backlog? { reports.compactMap { $0.backlogs[subsystem] }.first }
+    package func backlog(of subsystem: String) -> BacklogRecord? { backlogs.first { $0.subsystem.name == subsystem } }
+    /// Whether remote workers serve a subsystem, so that `gaia web` consumes its queues.
+    package func isRemote(_ subsystem: String) -> Bool { backlog(of: subsystem)?.subsystem.isRemote == true }
 
     /// The ``StatusReport/details`` of this type.
     package func details<Details>(_: Details.Type) -> Details? { reports.compactMap { $0.details as? Details }.first }

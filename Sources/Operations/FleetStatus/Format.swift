@@ -23,6 +23,8 @@ package enum Format {
         number >= FleetOverview.countMax ? count(FleetOverview.countMax) + "+" : count(number)
     }
 
+    package static func weight(_ weight: Double) -> String { Int(exactly: weight).map { "\($0)" } ?? "\(weight)" }
+
     /// A fraction from 0 to 1.
     package static func percent(_ fraction: Double) -> String { "\(fraction > 0 ? Int(min(fraction, 1) * 100) : 0) %" }
 

@@ -30,7 +30,7 @@ package struct JobExplanation: Codable, Sendable {
 
 /// Says in one sentence what a job waits for, and lists what happened to it.
 package struct JobExplainer: Sendable {
-    private let store: FleetStore
+    let store: FleetStore
     private let parts: StatusParts
     private let hidesMessages: Bool
     private let queueStatus: @Sendable (String) async throws -> BrokerSnapshot.Queue?
@@ -49,12 +49,18 @@ package struct JobExplainer: Sendable {
     package func explain(_ record: JobRecord, _ job: JobDiagnostics) async throws -> JobExplanation {
         let (cause, sentence) = try await verdict(record, job)
         return JobExplanation(
-            job: "\(record.identity)", cause: cause, sentence: sentence, timeline: timeline(record, job))
+            job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job), timeline: timeline(record, job))
     }
 
     private func verdict(
         _ record: JobRecord, _ job: JobDiagnostics
     ) async throws -> Verdict {
+        if let key = job.replacedBy, job.state.isFinal {
+            return (
+                "replaced",
+                "It was replaced by \(record.identity.subsystem)/\(key), and has the result of that job: \(job.state.rawValue)."
+            )
+        }
         switch job.state {
         case .succeeded:
             return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
@@ -95,7 +101,7 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    private func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
+    func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
 
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
@@ -144,7 +150,7 @@ package struct JobExplainer: Sendable {
                 "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason). To resume: gaia resume \(scope)"
             )
         }
-        if job.state == .queued, let verdict = try await verdictOfFeature(record.identity, job) { return verdict }
+        if let place = job.place, let verdict = try await backlog(record.identity, job, place) { return verdict }
         let leads = try await store.leader()?.leads == true
         let orphan = leads ? "" : " There is no leader to publish it: start gaia dispatcher."
         if let wait = job.wait, wait > .zero, let time = job.notBefore, job.scheduledReason != "held" {
@@ -161,6 +167,9 @@ package struct JobExplainer: Sendable {
             )
         }
         if job.scheduledReason != nil, !leads { return ("no-leader", "It is due.\(orphan)") }
+        if job.scheduledReason != nil, try await isFair(record.identity.subsystem) {
+            return ("due", "It is due. The leader adds it to the backlog now, unless an open transaction has locked it.")
+        }
         let queue = try await queue(record.identity.subsystem, isUrgent: job.isUrgent)
         if job.scheduledReason != nil, queue.cause == "queued" {
             return (
@@ -182,6 +191,10 @@ package struct JobExplainer: Sendable {
             ? "If its message is lost, the leader publishes it again."
             : "No dispatcher leads, so a lost message is not replaced: start gaia dispatcher."
         return (queue.cause, "\(seen) \(queue.sentence) \(check)")
+    }
+
+    private func isFair(_ subsystem: String) async throws -> Bool {
+        try await store.subsystemRecords().contains { $0.name == subsystem && $0.mode == .fair }
     }
 
     /// What a job waits for that names other jobs in `after`.
@@ -229,7 +242,7 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    private func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
+    func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
         for part in parts.all where !hidesMessages {
             if let verdict = try await part.explain(identity, job, store) { return verdict }
         }
@@ -321,9 +334,10 @@ package struct JobExplainer: Sendable {
                 ?? "no worker consumes from it: start gaia worker"
             return ("no-consumer", "\(name) \(content), and \(remedy).")
         }
-        let held =
-            takers.map { "gaia web takes jobs from there for \($0)" }
-            ?? "Workers also hold messages until a slot is free"
+        let direct =
+            try await isFair(subsystem)
+            ? "Workers move jobs from there to the backlog" : "Workers also hold messages until a slot is free"
+        let held = takers.map { "gaia web takes jobs from there for \($0)" } ?? direct
         return ("queued", "\(name) \(content). \(held).")
     }
 }

@@ -12,7 +12,7 @@ package struct ProcessRules {
     }
 
     package var alarms: [Alarm] {
-        Array([leadership, workers, consumers, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
+        Array([leadership, workers, consumers, backlogs, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
     }
 
     // MARK: Dispatchers
@@ -119,6 +119,27 @@ package struct ProcessRules {
         ]
     }
 
+    // MARK: Backlogs
+
+    private var backlogs: [Alarm] {
+        (ledger?.backlogs ?? []).filter { !$0.unservedTypes.isEmpty }.map { backlog in
+            let name = backlog.subsystem.name
+            let (why, remedy) =
+                backlog.workers > 0
+                ? ("no live worker runs \(Format.list(backlog.unservedTypes))", "start a worker of a release that does")
+                : (
+                    "no worker serves \(name)",
+                    backlog.subsystem.isRemote
+                        ? "start gaia web and a remote worker"
+                        : "start one: gaia worker, or your own service that handles these jobs"
+                )
+            // Without any worker, that is the fault.
+            return Alarm(
+                .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy,
+                fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
+        }
+    }
+
     // MARK: Queues
 
     private var consumers: [Alarm] {
@@ -152,7 +173,7 @@ package struct ProcessRules {
                             "remove it from features.off, then restart the processes", fault: .queueUnserved,
                             place: place))
                 }
-            } else if let subsystem, ledger?.backlog(of: subsystem) != nil {
+            } else if let subsystem, ledger?.isRemote(subsystem) == true {
                 if ready > 0 {
                     alarms.append(
                         Alarm(

@@ -11,7 +11,7 @@ package protocol StatusPart: Sendable {
     ///   - isDetailed: whether a page needs ``StatusReport/details``.
     func report(_ store: FleetStore, _ ledger: LedgerSnapshot, isDetailed: Bool) async throws -> StatusReport
 
-    /// Why a queued job waits, or a running job does not go on. Nil leaves the answer to the engine.
+    /// Why a ready job of the backlog waits, or a running job does not go on. Nil leaves the answer to the engine.
     func explain(_ job: JobIdentity, _ diagnostics: JobDiagnostics, _ store: FleetStore) async throws -> Verdict?
 
     /// The subsystems whose queues `gaia web` consumes for this feature, each with the name of those who run its jobs, in the plural.
@@ -57,8 +57,6 @@ package typealias Verdict = (cause: String, sentence: String)
 /// The state of a feature at one moment.
 package struct StatusReport: Sendable {
     package var alarms: [Alarm] = []
-    /// By subsystem.
-    package var backlogs: [String: Backlog] = [:]
     /// What live workers do, by their id: `ready`, `busy`, `draining`, or `waiting` if one needs a person.
     package var workerStates: [Int64: String] = [:]
     /// Paragraphs for `gaia status`, and members for its JSON.
@@ -72,15 +70,4 @@ package struct StatusReport: Sendable {
     package var details: (any Sendable)?
 
     package init() {}
-}
-
-/// The jobs of a subsystem that `gaia web` has taken from the queue. They wait in the ledger until a worker asks for them.
-package struct Backlog: Sendable {
-    /// Waiting jobs, up to ``FleetOverview/countMax``; running jobs; live workers.
-    package let waiting, running, workers: Int
-    package let oldestSeconds: Double
-
-    package init(waiting: Int, running: Int, workers: Int, oldestSeconds: Double) {
-        (self.waiting, self.running, self.workers, self.oldestSeconds) = (waiting, running, workers, oldestSeconds)
-    }
 }

@@ -5,12 +5,11 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetStore
-import PostgresClient
 
 /// `gaia subsystem add|set|list|remove`
 struct SubsystemCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "subsystem", abstract: "Manage subsystems, and choose whether Swift or pull workers serve them.",
+        commandName: "subsystem", abstract: "Manage subsystems: their mode, and whether Swift or pull workers serve them.",
         subcommands: [Add.self, Set.self, List.self, Remove.self])
 
     enum Workers: String, EnumerableFlag, Encodable {
@@ -26,6 +25,13 @@ struct SubsystemCommand: AsyncParsableCommand {
         @Argument(help: "The first part of its job types, such as video.", transform: subsystemName)
         var name: String
         @Flag var workers: Workers?
+        @Option(
+            help: "fair: with priorities, groups and a share for each subject. fifo: first in, first out; the default.",
+            transform: { text in
+                guard let mode = SubsystemMode(rawValue: text) else { throw ValidationError("use fair or fifo.") }
+                return mode
+            })
+        var mode: SubsystemMode?
         @Option(help: "For pull workers: the most attempts, unless a job sets its own; at first 10.")
         var attempts: Int?
         @Option(
@@ -40,6 +46,7 @@ struct SubsystemCommand: AsyncParsableCommand {
         }
 
         func validate() throws {
+            if workers == .pull, mode == .fifo { throw ValidationError("pull workers need the mode fair.") }
             guard (1...RetryPolicy.attemptsCeiling).contains(attempts ?? 1) else {
                 throw ValidationError("--attempts must be from 1 to \(RetryPolicy.attemptsCeiling).")
             }
@@ -56,7 +63,14 @@ struct SubsystemCommand: AsyncParsableCommand {
                 }
                 Terminal.print("\(workers.text) workers serve \(name)")
             }
+            try await applyMode(loaded)
             return loaded
+        }
+
+        func applyMode(_ loaded: FleetConfiguration) async throws {
+            guard let mode else { return }
+            let answer = try await loaded.perform(SetMode(mode, of: name))
+            Terminal.print("\(name) \(answer.changed ? "has" : "already has") the mode \(answer.mode)")
         }
 
         private func serve(by workers: Workers, _ features: Features, _ store: FleetStore) async throws {
@@ -74,8 +88,7 @@ struct SubsystemCommand: AsyncParsableCommand {
             guard defaults == RemoteDefaults() else {
                 throw ProcessFailure(.usage, "--attempts, --claim-limit and --repeatable need --pull")
             }
-            try await store.remember(subsystems: [name])
-            try await store.pool.execute(SQL.remoteSubsystemRemove, [.text(name)])
+            try await store.serveDirectly(name)
         }
     }
 
@@ -116,22 +129,27 @@ struct SubsystemCommand: AsyncParsableCommand {
 
     struct Set: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Change who serves a subsystem, or the defaults for its jobs.",
+            abstract: "Change the mode of a subsystem, who serves it, or the defaults for its jobs.",
             discussion: """
                 A switch loses no job. Before you switch to --pull, stop the Swift workers of the subsystem. After a switch \
-                to --swift, pull workers get no more of its jobs, but can complete those that they have.
+                to --swift, pull workers get no more of its jobs, but can complete those that they have. After a switch \
+                to --mode fifo, new jobs with a priority or a group are refused. Exit status 65 if pull workers, a schedule or \
+                a weight need the mode fair. --mode alone also works over HTTP.
                 """)
 
         @OptionGroup var options: Options
 
+        private var changesWorkers: Bool { options.workers != nil || options.defaults != RemoteDefaults() }
+
         func validate() throws {
-            if options.workers == nil, options.defaults == RemoteDefaults() {
-                throw ValidationError("give --swift, --pull, --attempts, --claim-limit or --repeatable")
+            if !changesWorkers, options.mode == nil {
+                throw ValidationError("give --mode, --swift, --pull, --attempts, --claim-limit or --repeatable")
             }
         }
 
         func run() async throws {
             try await report {
+                guard changesWorkers else { return try await options.applyMode(options.settings.load()) }
                 _ = try await options.apply("set") { [name = options.name, wanted = options.workers] current in
                     guard let current else {
                         throw ProcessFailure(.notFound, "there is no subsystem '\(name)'; use gaia subsystem add")
@@ -143,21 +161,21 @@ struct SubsystemCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the subsystems and who serves them.")
+        static let configuration = CommandConfiguration(abstract: "List the subsystems, their modes, and who serves them.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
         private struct View: Encodable {
-            let name: String
+            let name, mode: String
             let workers: Workers
             let attempts: Int?
             let claimLimit: Int64?
             let repeatable: Bool?
 
             enum CodingKeys: String, CodingKey {
-                case name, workers, repeatable
+                case name, mode, workers, repeatable
                 case attempts = "max_attempts"
                 case claimLimit = "claim_limit_ms"
             }
@@ -166,26 +184,27 @@ struct SubsystemCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                let (workers, defaults) = try await loaded.withMigratedStore("gaia subsystem") { store in
+                let (workers, fair, defaults) = try await loaded.withMigratedStore("gaia subsystem") { store in
                     (
                         try await SubsystemCommand.workers(loaded.features, store),
+                        try await store.subsystemRecords().filter { $0.mode == .fair }.map(\.name),
                         try await loaded.features.remoteWorkers?.subsystems(in: store) ?? [:]
                     )
                 }
                 let views = workers.sorted { $0.key < $1.key }.map { name, workers in
                     View(
-                        name: name, workers: workers, attempts: defaults[name]?.attemptsMax,
+                        name: name, mode: workers == .pull || fair.contains(name) ? "fair" : "fifo", workers: workers, attempts: defaults[name]?.attemptsMax,
                         claimLimit: defaults[name]?.claimLimit?.milliseconds, repeatable: defaults[name]?.isRepeatable)
                 }
                 if json { return Terminal.print(try Terminal.json(views)) }
                 let rows = views.map { view -> [String] in
                     [
-                        view.name, view.workers.text, view.attempts.map { String($0) } ?? "",
+                        view.name, view.mode, view.workers.text, view.attempts.map { String($0) } ?? "",
                         view.claimLimit.map { Backoff.text(.milliseconds($0)) } ?? "",
                         view.repeatable.map { $0 ? "yes" : "no" } ?? "",
                     ]
                 }
-                Terminal.print(Terminal.table(["subsystem", "workers", "attempts", "claim limit", "repeatable"], rows))
+                Terminal.print(Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
             }
         }
     }
@@ -229,7 +248,7 @@ struct SubsystemCommand: AsyncParsableCommand {
             case .worker(let worker): throw refused("the worker \(worker) serves it; stop it first")
             case .schedule(let schedule):
                 throw refused("a schedule creates jobs for it; remove it: gaia cron remove \(schedule)")
-            case .job(let key): throw refused("it has a scheduled job; cancel it: gaia job cancel \(name)/\(key)")
+            case .job(let key): throw refused("it has a waiting job; cancel it: gaia job cancel \(name)/\(key)")
             case nil: break
             }
             let queues = [FleetBroker.jobsQueue(name), FleetBroker.urgentQueue(name), FleetBroker.parkedQueue(name)]
@@ -249,9 +268,7 @@ struct SubsystemCommand: AsyncParsableCommand {
     private static func workers(_ features: Features, _ store: FleetStore) async throws -> [String: Workers] {
         var workers: [String: Workers] = [:]
         for name in try await store.knownTypes().subsystems.union(features.subsystems) { workers[name] = .swift }
-        for row in try await store.pool.execute(SQL.remoteSubsystems) {
-            workers[try row.get(0, as: String.self)] = .pull
-        }
+        for record in try await store.subsystemRecords() where record.isRemote { workers[record.name] = .pull }
         for name in features.remoteWorkers?.builtInSubsystems(of: features) ?? [] { workers[name] = .pull }
         return workers
     }

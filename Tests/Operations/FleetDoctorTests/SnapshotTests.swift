@@ -78,9 +78,7 @@ struct SnapshotTests {
         .database(.databaseEncoding) { $0.server.encoding = "SQL_ASCII" },
         .database(.connectionsNearLimit) { $0.server.connections = .init(used: 81, limit: 100) },
         Change(.webAbsent) {
-            var report = StatusReport()
-            report.backlogs = ["file": Backlog(waiting: 0, running: 0, workers: 0, oldestSeconds: 0)]
-            $0.database?.fleet?.reports = [report]
+            $0.database?.fleet?.backlogs = [BacklogRecord(SubsystemRecord(name: "file", mode: .fair, isRemote: true))]
             $0.broker?.queues["gaia.jobs.file"]?.messages = 1
         },
         .database(.claimsStalled) { $0.fleet?.workers = [worker("one", serving: "api", stalledSeconds: 12)] },

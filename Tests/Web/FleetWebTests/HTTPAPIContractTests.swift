@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 20), (["workers"], 10), (["control"], 9),
+            (["jobs", "schedules", "registry", "service"], 20), (["workers"], 10), (["control"], 13),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)

@@ -24,6 +24,7 @@ select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as
     (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
     j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
     j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
+    j.replaced_by,
     j.crashes, j.urgent, j.type, j.repeatable, case when j.message_seen_at <= now() then j.message_seen_at end as message_seen_at,
     j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
     w.name as worker, w.state as worker_state,
@@ -123,7 +124,7 @@ select id, name, host, process_id, version, state, subsystems, epoch, mode,
     -- An intake runs no jobs, and a remote worker does not report how many it runs.
     case mode when 'intake' then 0 else slots end as slots,
     case mode when 'intake' then 0 when 'push' then busy
-        else (select count(*)::int4 from gaia.remote_claim c where c.worker = w.id and c.epoch = w.epoch) end as busy,
+        else (select count(*)::int4 from gaia.backlog b where b.worker = w.id and b.epoch = w.epoch) end as busy,
     (extract(epoch from lease_until - now()) * 1000)::int8 as lease_ms,
     (extract(epoch from lease_until - renewed_at) * 1000)::int8 as lease_whole_ms,
     extract(epoch from started_at)::float8 as started, extract(epoch from renewed_at)::float8 as reported,

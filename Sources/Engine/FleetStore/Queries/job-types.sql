@@ -73,8 +73,8 @@ select
 -- $1 name
 with subsystems as (
     delete from gaia.subsystem where name = $1 returning 1
-), remote as (
-    delete from gaia.remote_subsystem where name = $1
+), weights as (
+    delete from gaia.subject_weight where subsystem = $1
 ), types as (
     delete from gaia.job_type where name = $1 or split_part(name, '.', 1) = $1 returning 1
 )

@@ -224,4 +224,4 @@ begin
     perform pg_notify('gaia_backlog', the_subsystem);
 end $$;
 
-revoke execute on function gaia.limit_room, gaia.spend_limits, gaia.await_limits, gaia.release_limited, gaia.forget_waits from public;
+revoke execute on function gaia.spend_limits, gaia.await_limits, gaia.release_limited, gaia.forget_waits from public;

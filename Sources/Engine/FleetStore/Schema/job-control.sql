@@ -268,3 +268,27 @@ begin
     perform pg_notify('gaia_scheduled_job', '');
     return 'resolved';
 end $$;
+
+-- Lets the group of a failed job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
+-- blocks no group.
+create or replace function gaia.skip_blocked(the_subsystem text, the_key text) returns boolean
+language plpgsql as $$
+begin
+    update gaia.job j set group_skips = true
+    where subsystem = the_subsystem and key = the_key and gaia.blocks_group(j)
+      and exists (select from gaia.backlog b where b.key = the_key and b.subsystem = the_subsystem);
+    if not found then
+        return false;
+    end if;
+    perform gaia.settle(the_subsystem, array[the_key], array[null::timestamptz], true);
+    return true;
+end $$;
+
+-- Whether a live worker runs jobs of this type. A worker that reports no types of a subsystem that it serves takes all of them.
+create or replace function gaia.is_served(the_type text) returns boolean
+language sql stable as $$
+    select exists (
+        select from gaia.worker w, split_part(the_type, '.', 1) as subsystem
+        where w.state = 'live' and w.lease_until > now() and w.mode <> 'intake' and subsystem = any (w.subsystems)
+          and (w.types ? the_type or not exists (select from jsonb_object_keys(w.types) t where starts_with(t, subsystem || '.'))))
+$$;

@@ -132,10 +132,11 @@ extension DashboardPages {
     private var seenToken: Int64 { Int64(self["token"]) ?? -1 }
 
     private func buttons(_ job: JobDiagnostics, _ id: [String: String]) -> HTML {
+        let skip: HTML = job.place?.state == .blocked ? button("Skip", "skip", id) : ""
         if job.state == .discarded {
-            return "\(button("Drop", "drop", id))\(button("Replay", "replay", id, isPrimary: true))"
+            return "\(skip)\(button("Drop", "drop", id))\(button("Replay", "replay", id, isPrimary: true))"
         }
-        if job.state.isFinal { return "" }
+        if job.state.isFinal { return skip }
         let waits = job.wait ?? .zero > .zero && job.scheduledReason != "held"
         return "\(button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
     }
@@ -209,6 +210,10 @@ extension DashboardPages {
             try await store.resolve(job, as: resolution, reason: self["reason"], token: seenToken) == nil
                 ? "The job was resolved: \(decision)." : nil
         }
+    }
+
+    func skip() throws -> Action {
+        Action(SkipJob(try identity()), in: operations, question: "Let the group go on without this job?")
     }
 
     func drop() throws -> Action {

@@ -53,7 +53,7 @@ extension DashboardPages {
             ("<span class='legend'>Processed/s</span>", Format.rate(frame.ended)),
             ("<span class='legend failed'>Failed/s</span>", frame.ended == nil ? nil : Format.rate(failed)),
             ("<a href='/jobs?state=running'>Running</a>", frame.overview == nil ? nil : Format.count(running)),
-            ("In queues", frame.brokerAge == nil ? nil : Format.count(waiting)),
+            ("Waiting", frame.brokerAge == nil ? nil : Format.count(waiting)),
             (
                 "<a href='/jobs?state=scheduled'>Scheduled</a>, <a href='/jobs?state=retrying'>retrying</a>",
                 frame.overview.map { Format.capped($0.scheduledJobs) }
@@ -108,7 +108,7 @@ extension DashboardPages {
     }
 
     private func oldest(_ row: FleetFrame.SubsystemRow, _ frame: FleetFrame, _ state: FleetWatch.State) -> String {
-        if let backlog = row.backlog, backlog.waiting > 0 { return Format.span(backlog.oldestSeconds) }
+        if let backlog = row.backlog, backlog.ready > 0 { return Format.span(backlog.oldestSeconds) }
         let queues = frame.queues.filter { $0.queue.subsystem == row.name }
         if let since = queues.compactMap({ state.unservedSince[$0.queue.name] }).min() {
             return "≥ \(Format.span(state.now - since))"

@@ -82,6 +82,8 @@ package struct StatusView: Codable {
     }
 
     let queues: [Queue]
+    /// Those that have jobs or remote workers.
+    let backlogs: [BacklogView]
     let jobs: [Jobs]
     let workers: [Worker]
     let releases: [Release]
@@ -132,6 +134,11 @@ package struct StatusView: Codable {
         releases = try await store.releases().map {
             Release(release: $0.release, version: $0.version, workers: $0.workers, types: $0.types)
         }
+        var views: [BacklogView] = []
+        for backlog in ledger.backlogs where !backlog.isEmpty || backlog.subsystem.isRemote && backlog.workers > 0 {
+            views.append(try await BacklogView(backlog, rowsMax: 5, in: context))
+        }
+        backlogs = views
         details = ledger.reports.flatMap(\.text).map(\.description)
         jobs = Dictionary(grouping: counts, by: \.subsystem).sorted { $0.key < $1.key }.map { subsystem, counts in
             Jobs(
@@ -201,6 +208,7 @@ package struct StatusView: Codable {
                         $0.consumers.map { "\($0)" } ?? "missing",
                     ]
                 }))
+        parts += BacklogView.tables(backlogs)
         let states = JobState.allCases.map(\.rawValue)
         if !jobs.isEmpty {
             parts.append(

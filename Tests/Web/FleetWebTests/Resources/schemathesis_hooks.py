@@ -60,7 +60,7 @@ def filter_failure(context, failure, case, response):
     if response.status_code == 422 and any(map(response.text.count, order_rules)):
         return False
     # Names count bytes, the parts of a type have their own limits, and a limit needs a member that is not too small.
-    control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be"
+    control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be", "a subject can have"
     if response.status_code in (400, 422) and any(map(response.text.count, control_rules)):
         return False
     return not (is_memory_rule or is_after_rule or is_twice or is_wait or is_rejected or is_unknown)

@@ -1,0 +1,150 @@
+import FleetModel
+import PostgresClient
+
+/// The backlog of a subsystem in numbers. Counts stop at the limit that the reader has given.
+package struct BacklogRecord: Sendable, Equatable {
+    package let subsystem: SubsystemRecord
+    /// All jobs that wait there. Retries are scheduled jobs, and do not count.
+    package var waiting = 0
+    /// The waiting jobs that a worker can pick. A limit of their subsystem or type can still delay them.
+    package var ready = 0
+    /// How long the oldest ready job has been in the backlog. A lower bound if the subsystem has more lanes than were counted.
+    package var oldestSeconds = 0.0
+    package var running = 0
+    package var blockedGroups = 0
+    /// The key of the job that blocks the oldest of them.
+    package var blockingKey: String?
+    /// The workers that hold a lease.
+    package var workers = 0
+    /// Types that no live worker runs, although a job has waited for ten seconds.
+    package var unservedTypes: [String] = []
+
+    package init(_ subsystem: SubsystemRecord) { self.subsystem = subsystem }
+
+    package var isEmpty: Bool { waiting + running + blockedGroups == 0 }
+}
+
+/// The jobs of one subject in a backlog.
+package struct SubjectBacklog: Codable, Sendable, Equatable {
+    /// Empty for the jobs without a subject.
+    package let subject: String
+    package let waiting, running: Int
+    package let weight: Double
+    package let oldestSeconds: Double
+
+    private enum CodingKeys: String, CodingKey {
+        case subject, waiting, running, weight
+        case oldestSeconds = "oldest_seconds"
+    }
+}
+
+/// A group whose first job has failed for good.
+package struct BlockedGroup: Codable, Sendable, Equatable {
+    /// Nil if the reader must not see it.
+    package var group: String?
+    /// The key, state and fencing token of that job, and when it ended.
+    package let key, state: String
+    package let token: Int64
+    package let since: String
+    /// The jobs behind it.
+    package let waiting: Int
+}
+
+/// Where a job stands in the backlog.
+package struct BacklogPlace: Sendable {
+    /// See `gaia.backlog`.
+    package enum State: String, Sendable { case new, behind, ready, taken, away, limited, blocked, replaced }
+
+    /// Counts stop here: this value means this many or more.
+    package static let countMax = 100_000
+
+    package let state: State
+    package let group: String?
+    /// The key of the first job of its group, which can be its own.
+    package let firstKey: String?
+    /// Earlier jobs: those of its group while it is behind, and those of its subject, priority and type while it is ready.
+    package let ahead: Int
+    /// The jobs that it blocks.
+    package let behind: Int
+    /// The key of the job that runs in its place.
+    package let replacingKey: String?
+    /// Nobody takes it before this time. For a debounced job, that is the end of its quiet time.
+    package let notBefore: String?
+    package let isDebounced: Bool
+    /// The limit that it waits for.
+    package let limit: String?
+    /// Who has taken it.
+    package let worker: String?
+    /// Whether a live worker runs its type.
+    package let isServed: Bool
+    package let hasSubject, hasOwnChoice: Bool
+    package let weight: Double
+    /// The ready and the running jobs of its subject, and the running jobs of its subsystem.
+    package let subjectWaiting, subjectRunning, running: Int
+    /// Whether jobs with a higher priority are ready, and whether other subjects have ready jobs with its priority.
+    package let hasHigher, hasOthers: Bool
+}
+
+extension FleetStore {
+    /// The backlogs of the subsystems that are fair or have used theirs, sorted by name.
+    package func backlogs(countMax: Int = FleetOverview.countMax) async throws -> [BacklogRecord] {
+        try await pool.execute(SQL.backlogOverview, [.int64(Int64(countMax))]).map { row in
+            var backlog = BacklogRecord(try SubsystemRecord(row))
+            (backlog.waiting, backlog.ready) = (try row.count("waiting"), try row.count("startable"))
+            (backlog.running, backlog.workers) = (try row.count("running"), try row.count("workers"))
+            (backlog.blockedGroups, backlog.blockingKey) = (try row.count("blocked_groups"), try row.get("blocking_key"))
+            backlog.oldestSeconds = try row.get("oldest_seconds")
+            backlog.unservedTypes = try row.get("unserved_types")
+            return backlog
+        }
+    }
+
+    /// The subjects with the most jobs. In a backlog of more than ``FleetOverview/countMax`` jobs, counts are lower bounds.
+    package func subjects(in subsystem: String, only subject: String? = nil, atMost limit: Int) async throws
+        -> [SubjectBacklog]
+    {
+        let arguments: [PostgresValue] = [
+            .text(subsystem), subject.map { .text($0) } ?? .null, .int64(Int64(limit)),
+            .int64(Int64(FleetOverview.countMax)),
+        ]
+        return try await pool.execute(SQL.backlogSubjects, arguments).map { row in
+            SubjectBacklog(
+                subject: try row.get("subject"), waiting: try row.count("waiting"), running: try row.count("running"),
+                weight: try row.get("weight"), oldestSeconds: try row.get("oldest_seconds"))
+        }
+    }
+
+    /// The oldest first.
+    package func blockedGroups(in subsystem: String, atMost limit: Int) async throws -> [BlockedGroup] {
+        try await pool.execute(
+            SQL.backlogBlocked, [.text(subsystem), .int64(Int64(limit)), .int64(Int64(FleetOverview.countMax))]
+        ).map { row in
+            BlockedGroup(
+                group: try row.get("group_name"), key: try row.get("key"), state: try row.get("state"),
+                token: try row.get("token"), since: try row.get("finished_at", as: PostgresTimestamp.self).iso8601,
+                waiting: try row.count("waiting"))
+        }
+    }
+
+    func place(of job: JobIdentity) async throws -> BacklogPlace? {
+        let rows = try await pool.execute(
+            SQL.backlogPlace, [.text(job.subsystem), .text(job.key), .int64(Int64(BacklogPlace.countMax))])
+        guard let row = rows.first else { return nil }
+        let name: String = try row.get("state")
+        guard let state = BacklogPlace.State(rawValue: name) else { throw UnknownState(name: name) }
+        func flag(_ column: String) throws -> Bool { try row.get(column, as: Bool?.self) ?? false }
+        return BacklogPlace(
+            state: state, group: try row.get("group_name"), firstKey: try row.get("first_key"),
+            ahead: try row.count("ahead"), behind: try row.count("behind"), replacingKey: try row.get("replacing_key"),
+            notBefore: try row.get("not_before", as: PostgresTimestamp?.self)?.iso8601,
+            isDebounced: try flag("is_debounced"), limit: try row.get("limit_name"), worker: try row.get("worker"),
+            isServed: try flag("is_served"), hasSubject: try flag("has_subject"),
+            hasOwnChoice: try flag("has_own_choice"), weight: try row.get("weight"),
+            subjectWaiting: try row.count("subject_waiting"), subjectRunning: try row.count("subject_running"),
+            running: try row.count("running"), hasHigher: try flag("has_higher"), hasOthers: try flag("has_others"))
+    }
+}
+
+extension PostgresRow {
+    fileprivate func count(_ column: String) throws -> Int { Int(try get(column, as: Int64.self)) }
+}

@@ -1,0 +1,62 @@
+import FleetHost
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+extension DashboardPages {
+    func backlogPage() async throws -> WebPage {
+        let name = self["name"].isEmpty ? nil : self["name"]
+        let views = try await ListBacklogs(subsystem: name).perform(in: operations).backlogs
+        let totals = HTML.table(
+            ["Subsystem", "Mode", "#Waiting", "#Ready", "#Oldest", "#Running", "#Blocked groups", "#Workers"], views,
+            empty: "No subsystem has a backlog. Switch one with <code>gaia subsystem set NAME --mode fair</code>."
+        ) { view in
+            [
+                "<a href='\(address("/backlog", ["name": view.subsystem]))'><b>\(view.subsystem)</b></a>", "\(view.mode)",
+                "\(Format.capped(view.waiting))", "\(Format.capped(view.ready))",
+                "\(view.ready > 0 ? Format.span(view.oldestSeconds) : Format.unknown)", "\(Format.capped(view.running))",
+                "\(Format.capped(view.blockedGroups))", "\(Format.count(view.workers))",
+            ]
+        }
+        return WebPage(
+            title: "Backlog", menu: "/backlog", refresh: 5,
+            content: """
+                <header><h1>Backlog</h1></header><section>\(totals)</section>
+                \(HTML.section("Blocked groups", blockedGroups(views)))
+                \(HTML.section("Subjects with the most jobs", subjects(views)))
+                """)
+    }
+
+    private func blockedGroups(_ views: [BacklogView]) -> HTML {
+        let rows = views.flatMap { view in view.blocked.map { (subsystem: view.subsystem, group: $0) } }
+        return .table(["Group", "Blocked by", "#Since", "#Waiting", ""], rows, empty: "No group is blocked.") { row in
+            let id = "\(row.subsystem)/\(row.group.key)"
+            let replay = button("Replay", "replay", ["id": id, "token": String(row.group.token)])
+            let name: HTML? = settings.hides(row.subsystem) ? nil : row.group.group.map { "<b>\($0, max: 200)</b>" }
+            return [
+                name ?? .concealed,
+                "<a href='\(address("/job", ["id": id]))'>\(id, max: 250)</a> \(HTML.state(row.group.state))",
+                .time(row.group.since), "\(Format.capped(row.group.waiting))",
+                "\(if: row.group.state == JobState.discarded.rawValue, replay)\(button("Skip", "skip", ["id": id]))",
+            ]
+        }
+    }
+
+    private func subjects(_ views: [BacklogView]) -> HTML {
+        let rows = views.filter { !settings.hides($0.subsystem) }.flatMap { view in
+            (view.subjects ?? []).map { (subsystem: view.subsystem, jobs: $0) }
+        }
+        return .table(
+            ["Subject", "Subsystem", "#Waiting", "#Oldest", "#Running", "#Weight"], rows,
+            empty: "No subject that you can see has jobs."
+        ) { row in
+            let (jobs, search) = (row.jobs, address("/jobs", ["type": row.subsystem, "subject": row.jobs.subject]))
+            return [
+                jobs.subject.isEmpty ? "(none)" : "<a href='\(search)'>\(jobs.subject, max: 255)</a>", "\(row.subsystem)",
+                "\(Format.capped(jobs.waiting))", "\(jobs.waiting > 0 ? Format.span(jobs.oldestSeconds) : Format.unknown)",
+                "\(Format.capped(jobs.running))", "\(Format.weight(jobs.weight))",
+            ]
+        }
+    }
+}

@@ -1,0 +1,108 @@
+import FleetModel
+import FleetStore
+
+/// What a job in the backlog waits for.
+extension JobExplainer {
+    /// Nil if the job waits for its time, such as a retry.
+    func backlog(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict? {
+        switch place.state {
+        case .replaced:
+            let other = place.replacingKey.map { "\(identity.subsystem)/\($0)" } ?? "a later job"
+            return ("replaced", "It was replaced by \(other) in \(group(place)), and gets the result of that job.")
+        case .new, .behind: return try await behind(identity, place)
+        case .limited: return limited(place.limit ?? "")
+        case .taken where job.state == .running:
+            return ("due", "The leader or a worker returns it to the backlog.\(try await orphan())")
+        case .taken where job.state == .queued:
+            return ("taken", "\(place.worker ?? "A worker") has picked it from the backlog, and has not claimed it yet.")
+        case .ready: return try await ready(identity, job, place)
+        case .away, .blocked, .taken:
+            if let time = place.notBefore {
+                return place.isDebounced
+                    ? ("debounced", "Its quiet time ends at \(time). Until it starts, a later job can replace it.")
+                    : ("returned", "A worker has returned it to the backlog. It can start again at \(time).")
+            }
+            if job.wait ?? .zero > .zero { return nil }
+            return ("due", "It is due, and keeps its place. The leader makes it ready.\(try await orphan())")
+        }
+    }
+
+    /// What a job that has ended means for its group. Empty if nothing.
+    func blockedGroup(_ identity: JobIdentity, _ job: JobDiagnostics) -> String {
+        guard let place = job.place, place.state == .blocked else { return "" }
+        return ". It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it. "
+            + "To go on without it: gaia backlog skip \(identity)"
+    }
+
+    private func group(_ place: BacklogPlace) -> String { "its group '\(shown(place.group ?? ""))'" }
+
+    private func orphan() async throws -> String {
+        try await store.leader()?.leads == true ? "" : " There is no leader: start gaia dispatcher."
+    }
+
+    private func limited(_ name: String) -> Verdict {
+        ("limited", "It waits for the limit \(shown(name)), without a slot. To see the limits: gaia limit list")
+    }
+
+    private static func jobs(_ count: Int) -> String {
+        (count >= BacklogPlace.countMax ? "at least " : "") + Format.jobs(min(count, BacklogPlace.countMax))
+    }
+
+    private func behind(_ identity: JobIdentity, _ place: BacklogPlace) async throws -> Verdict {
+        guard place.ahead > 0, let key = place.firstKey else {
+            return ("due", "It is first in \(group(place)). The leader makes it ready.\(try await orphan())")
+        }
+        let ordinals = ["second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"]
+        let first = JobIdentity(subsystem: identity.subsystem, key: key)
+        let position =
+            place.ahead <= ordinals.count
+            ? "It is \(ordinals[place.ahead - 1]) in \(group(place)), behind \(first)"
+            : "It has \(Self.jobs(place.ahead)) ahead of it in \(group(place)). The first is \(first)"
+        guard let job = try await store.diagnostics(of: first) else { return ("behind", "\(position).") }
+        if job.place?.state == .blocked, job.state.isFinal {
+            let (what, remedy) =
+                job.state == .indeterminate
+                ? ("is indeterminate", "To decide about it: gaia job resolve \(first)")
+                : ("has failed", "To run it again: gaia dead replay \(first)")
+            return (
+                "group-blocked",
+                "\(position), which \(what) and blocks the group. \(remedy). To go on without it: gaia backlog skip \(first)"
+            )
+        }
+        return ("behind", "\(position), which \(try await doing(job, first)).")
+    }
+
+    private func doing(_ job: JobDiagnostics, _ identity: JobIdentity) async throws -> String {
+        if job.state.isFinal { return "has just ended" }
+        if job.state == .running, let owner = job.owner, owner.isOwner { return "is running on \(owner.name)" }
+        if job.pause != nil { return "is paused" }
+        if job.wait ?? .zero > .zero, let time = job.notBefore {
+            return job.state == .retrying ? "retries at \(time)" : "runs at \(time)"
+        }
+        if let limit = job.place?.limit { return "waits for the limit \(shown(limit))" }
+        return "waits too; see gaia job explain \(identity)"
+    }
+
+    private func ready(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict {
+        if let limit = place.limit, place.isServed { return limited(limit) }
+        if let verdict = try await verdictOfFeature(identity, job) { return verdict }
+        guard place.isServed else {
+            return ("no-taker", "It is ready in the backlog, but no live worker runs \(job.type). Start such a worker.")
+        }
+        if job.crashes >= 2 {
+            return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
+        }
+        let start = "It is ready in the backlog, and waits for a slot."
+        if place.hasOwnChoice { return ("ready", start) }
+        if place.hasHigher { return ("lower-priority", "\(start) Jobs with a higher priority start first.") }
+        let line = place.ahead > 0 ? " It has \(Self.jobs(place.ahead)) of its subject and type ahead of it." : ""
+        guard place.hasOthers else { return ("ready", start + line) }
+        let who = place.hasSubject ? "Its subject" : "It has no subject, and such jobs have one share. That share"
+        let weight = place.weight == 1 ? "" : ", with the weight \(Format.weight(place.weight))"
+        return (
+            "fair-share",
+            "\(start) \(who) has \(Self.jobs(place.subjectWaiting)) waiting, and shares the slots with other subjects\(weight): "
+                + "it uses \(Format.count(place.subjectRunning)) of the \(Format.count(place.running)) in use.\(line)"
+        )
+    }
+}

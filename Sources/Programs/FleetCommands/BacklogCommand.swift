@@ -1,0 +1,95 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+import FleetStatus
+
+/// `gaia backlog list|set|skip`
+struct BacklogCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "backlog", abstract: "See the waiting jobs by subject, set weights, and unblock groups.",
+        subcommands: [List.self, Set.self, Skip.self], defaultSubcommand: List.self)
+
+    struct List: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "List the backlogs, the subjects with the most jobs, and the blocked groups.",
+            discussion: "Counts stop at 10,000. In a larger backlog, the counts of subjects are lower bounds.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "Only this subsystem, with more subjects and groups, and its weights.", transform: subsystemName)
+        var subsystem: String?
+        @Option(name: .long, help: "Only this subject.")
+        var subject: String?
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject)).backlogs
+                if json { return Terminal.print(try Terminal.json(views)) }
+                if views.isEmpty {
+                    return Terminal.print("no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
+                }
+                Terminal.print(BacklogView.tables(views).joined(separator: "\n\n"))
+            }
+        }
+    }
+
+    struct Set: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Set the weight of a subject.",
+            discussion: """
+                While both have jobs, a subject with the weight 2 gets twice the slot time of one with the weight 1. Exit \
+                status 65 if a weight has no effect in the subsystem.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "A subsystem in the mode fair.", transform: subsystemName)
+        var subsystem: String
+        @Argument(help: "The subject, or '' for the jobs without one.")
+        var subject: String
+        @Option(name: .long, parsing: .unconditional, help: "From 0.01 to 1000; at first 1.")
+        var weight: Double
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func validate() throws {
+            guard weight.isFinite else { throw ValidationError("--weight must be from 0.01 to 1000.") }
+        }
+
+        func run() async throws {
+            try await report {
+                let answer = try await settings.load().perform(SetWeight(weight, of: subject, in: subsystem))
+                if json { return Terminal.print(try Terminal.json(answer)) }
+                Terminal.print("'\(subject)' has the weight \(Format.weight(weight)) in \(subsystem)")
+            }
+        }
+    }
+
+    struct Skip: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Let a group go on without the failed job that blocks it.",
+            discussion: """
+                The job stays among the failed jobs. If you replay it later, it joins the end of its group. Exit status 65 if \
+                it blocks no group.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(
+            help: "The job, as SUBSYSTEM/KEY.",
+            transform: { text in
+                guard let job = JobIdentity(text) else { throw ValidationError("name the job as SUBSYSTEM/KEY.") }
+                return job
+            })
+        var job: JobIdentity
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let answer = try await settings.load().perform(SkipJob(job))
+                Terminal.print(json ? try Terminal.json(answer) : "\(job) was skipped, and its group goes on")
+            }
+        }
+    }
+}
