@@ -27,7 +27,7 @@ extension FleetStore {
     package static let weightsMax = 10_000
 
     package func subsystemRecords() async throws -> [SubsystemRecord] {
-        try await pool.execute(SQL.subsystemList, [.int64(Int64(Self.typesMax))]).map { try SubsystemRecord($0) }
+        try await pool.execute(SQL.subsystemRecords, [.int64(Int64(Self.typesMax))]).map { try SubsystemRecord($0) }
     }
 
     /// Lets Swift workers serve a subsystem, and adds it if it is unknown. It keeps its mode.

@@ -9,7 +9,7 @@ with changed as (
 )
 select exists (select from changed) as is_set, pg_notify('gaia_control', '')::text as notified;
 
--- name: subsystemList
+-- name: subsystemRecords
 -- $1 at most
 select name, mode, is_remote, has_own_choice from gaia.subsystem order by name limit $1;
 
