@@ -92,7 +92,9 @@ extension FleetStore {
             var backlog = BacklogRecord(try SubsystemRecord(row))
             (backlog.waiting, backlog.ready) = (try row.count("waiting"), try row.count("startable"))
             (backlog.running, backlog.workers) = (try row.count("running"), try row.count("workers"))
-            (backlog.blockedGroups, backlog.blockingKey) = (try row.count("blocked_groups"), try row.get("blocking_key"))
+            (backlog.blockedGroups, backlog.blockingKey) = (
+                try row.count("blocked_groups"), try row.get("blocking_key")
+            )
             backlog.oldestSeconds = try row.get("oldest_seconds")
             backlog.unservedTypes = try row.get("unserved_types")
             return backlog

@@ -71,7 +71,8 @@ final class Dashboard: Sendable {
                 "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
             PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
-            PageRoute("/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
+            PageRoute(
+                "/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
             PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
             PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
             PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),

@@ -32,12 +32,9 @@ struct PullStatus: StatusPart {
         }
         let states = try await store.pullWorkerStates()
         var report = StatusReport()
-        report.backlogs = pulled.mapValues {
-            Backlog(waiting: $0.offered, running: $0.running, workers: $0.workers, oldestSeconds: $0.oldestSeconds)
-        }
         report.workerStates = states
         report.alarms = alarms(stuck, ledger) + questions(ledger.present.filter { states[$0.id] == "waiting" })
-        report.text = text(report.backlogs, ledger)
+        report.text = text(ledger)
         report.json = ["pull": pulled]
         let live = ledger.workers.count { $0.isRemote && $0.state == "live" && $0.leaseMilliseconds > 0 }
         if live > 0 { report.summary = "\(live) pull worker\(live == 1 ? "" : "s")" }
@@ -70,20 +67,9 @@ struct PullStatus: StatusPart {
         ]
     }
 
-    /// Only counts the pull workers, because there can be hundreds. Empty if the fleet does not use them.
-    private func text(_ backlogs: [String: Backlog], _ ledger: LedgerSnapshot) -> [PrintableText] {
+    private func text(_ ledger: LedgerSnapshot) -> [PrintableText] {
         let webs = ledger.present.filter(\.isRelay).map(\.name).joined(separator: ", ")
-        let rows = backlogs.sorted { $0.key < $1.key }.compactMap { name, backlog -> [String]? in
-            guard max(backlog.waiting, backlog.running, backlog.workers) > 0 else { return nil }
-            return [
-                name, Format.capped(backlog.waiting), backlog.waiting > 0 ? "\(Int(backlog.oldestSeconds)) s" : "-",
-                Terminal.grouped(backlog.running), Terminal.grouped(backlog.workers),
-            ]
-        }
-        let web: PrintableText = "gaia web: \(webs.isEmpty ? "none" : webs)"
-        if rows.isEmpty { return webs.isEmpty ? [] : [web] }
-        let table = Terminal.table(["pull subsystem", "offered", "oldest", "running", "workers"], rows)
-        return [[table, "to see these workers: gaia session list"].joined(separator: "\n"), web]
+        return webs.isEmpty ? [] : ["gaia web: \(webs)"]
     }
 
     func explain(_ identity: JobIdentity, _ job: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {

@@ -14,7 +14,9 @@ extension JobExplainer {
         case .taken where job.state == .running:
             return ("due", "The leader or a worker returns it to the backlog.\(try await orphan())")
         case .taken where job.state == .queued:
-            return ("taken", "\(place.worker ?? "A worker") has picked it from the backlog, and has not claimed it yet.")
+            return (
+                "taken", "\(place.worker ?? "A worker") has picked it from the backlog, and has not claimed it yet."
+            )
         case .ready: return try await ready(identity, job, place)
         case .away, .blocked, .taken:
             if let time = place.notBefore {

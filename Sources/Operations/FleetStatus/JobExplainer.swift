@@ -49,7 +49,8 @@ package struct JobExplainer: Sendable {
     package func explain(_ record: JobRecord, _ job: JobDiagnostics) async throws -> JobExplanation {
         let (cause, sentence) = try await verdict(record, job)
         return JobExplanation(
-            job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job), timeline: timeline(record, job))
+            job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job),
+            timeline: timeline(record, job))
     }
 
     private func verdict(
@@ -168,7 +169,9 @@ package struct JobExplainer: Sendable {
         }
         if job.scheduledReason != nil, !leads { return ("no-leader", "It is due.\(orphan)") }
         if job.scheduledReason != nil, try await isFair(record.identity.subsystem) {
-            return ("due", "It is due. The leader adds it to the backlog now, unless an open transaction has locked it.")
+            return (
+                "due", "It is due. The leader adds it to the backlog now, unless an open transaction has locked it."
+            )
         }
         let queue = try await queue(record.identity.subsystem, isUrgent: job.isUrgent)
         if job.scheduledReason != nil, queue.cause == "queued" {

@@ -12,7 +12,8 @@ package struct ProcessRules {
     }
 
     package var alarms: [Alarm] {
-        Array([leadership, workers, consumers, backlogs, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
+        Array(
+            [leadership, workers, consumers, backlogs, ledger?.reports.flatMap(\.alarms) ?? [], remoteWorkers].joined())
     }
 
     // MARK: Dispatchers

@@ -16,7 +16,8 @@ struct BacklogCommand: AsyncParsableCommand {
             discussion: "Counts stop at 10,000. In a larger backlog, the counts of subjects are lower bounds.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "Only this subsystem, with more subjects and groups, and its weights.", transform: subsystemName)
+        @Argument(
+            help: "Only this subsystem, with more subjects and groups, and its weights.", transform: subsystemName)
         var subsystem: String?
         @Option(name: .long, help: "Only this subject.")
         var subject: String?
@@ -25,10 +26,12 @@ struct BacklogCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject)).backlogs
+                let views = try await settings.load().perform(ListBacklogs(subsystem: subsystem, subject: subject))
+                    .backlogs
                 if json { return Terminal.print(try Terminal.json(views)) }
                 if views.isEmpty {
-                    return Terminal.print("no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
+                    return Terminal.print(
+                        "no subsystem has a backlog; to switch one: gaia subsystem set NAME --mode fair")
                 }
                 Terminal.print(BacklogView.tables(views).joined(separator: "\n\n"))
             }

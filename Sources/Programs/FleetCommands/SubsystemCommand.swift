@@ -9,7 +9,8 @@ import FleetStore
 /// `gaia subsystem add|set|list|remove`
 struct SubsystemCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "subsystem", abstract: "Manage subsystems: their mode, and whether Swift or pull workers serve them.",
+        commandName: "subsystem",
+        abstract: "Manage subsystems: their mode, and whether Swift or pull workers serve them.",
         subcommands: [Add.self, Set.self, List.self, Remove.self])
 
     enum Workers: String, EnumerableFlag, Encodable {
@@ -161,7 +162,8 @@ struct SubsystemCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List the subsystems, their modes, and who serves them.")
+        static let configuration = CommandConfiguration(
+            abstract: "List the subsystems, their modes, and who serves them.")
 
         @OptionGroup var settings: SettingsOptions
         @Flag(name: .long, help: "Print JSON.")
@@ -193,7 +195,8 @@ struct SubsystemCommand: AsyncParsableCommand {
                 }
                 let views = workers.sorted { $0.key < $1.key }.map { name, workers in
                     View(
-                        name: name, mode: workers == .pull || fair.contains(name) ? "fair" : "fifo", workers: workers, attempts: defaults[name]?.attemptsMax,
+                        name: name, mode: workers == .pull || fair.contains(name) ? "fair" : "fifo", workers: workers,
+                        attempts: defaults[name]?.attemptsMax,
                         claimLimit: defaults[name]?.claimLimit?.milliseconds, repeatable: defaults[name]?.isRepeatable)
                 }
                 if json { return Terminal.print(try Terminal.json(views)) }
@@ -204,7 +207,8 @@ struct SubsystemCommand: AsyncParsableCommand {
                         view.repeatable.map { $0 ? "yes" : "no" } ?? "",
                     ]
                 }
-                Terminal.print(Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
+                Terminal.print(
+                    Terminal.table(["subsystem", "mode", "workers", "attempts", "claim limit", "repeatable"], rows))
             }
         }
     }

@@ -13,9 +13,11 @@ extension DashboardPages {
             empty: "No subsystem has a backlog. Switch one with <code>gaia subsystem set NAME --mode fair</code>."
         ) { view in
             [
-                "<a href='\(address("/backlog", ["name": view.subsystem]))'><b>\(view.subsystem)</b></a>", "\(view.mode)",
+                "<a href='\(address("/backlog", ["name": view.subsystem]))'><b>\(view.subsystem)</b></a>",
+                "\(view.mode)",
                 "\(Format.capped(view.waiting))", "\(Format.capped(view.ready))",
-                "\(view.ready > 0 ? Format.span(view.oldestSeconds) : Format.unknown)", "\(Format.capped(view.running))",
+                "\(view.ready > 0 ? Format.span(view.oldestSeconds) : Format.unknown)",
+                "\(Format.capped(view.running))",
                 "\(Format.capped(view.blockedGroups))", "\(Format.count(view.workers))",
             ]
         }
@@ -53,8 +55,10 @@ extension DashboardPages {
         ) { row in
             let (jobs, search) = (row.jobs, address("/jobs", ["type": row.subsystem, "subject": row.jobs.subject]))
             return [
-                jobs.subject.isEmpty ? "(none)" : "<a href='\(search)'>\(jobs.subject, max: 255)</a>", "\(row.subsystem)",
-                "\(Format.capped(jobs.waiting))", "\(jobs.waiting > 0 ? Format.span(jobs.oldestSeconds) : Format.unknown)",
+                jobs.subject.isEmpty ? "(none)" : "<a href='\(search)'>\(jobs.subject, max: 255)</a>",
+                "\(row.subsystem)",
+                "\(Format.capped(jobs.waiting))",
+                "\(jobs.waiting > 0 ? Format.span(jobs.oldestSeconds) : Format.unknown)",
                 "\(Format.capped(jobs.running))", "\(Format.weight(jobs.weight))",
             ]
         }

@@ -16,7 +16,9 @@ package struct SetMode: FleetOperation {
         .put, "/v1/subsystems/{subsystem}/mode", needs: .grant(.operate), members: ["mode"])
     let subsystem, mode: String
 
-    package init(_ mode: SubsystemMode, of subsystem: String) { (self.subsystem, self.mode) = (subsystem, mode.rawValue) }
+    package init(_ mode: SubsystemMode, of subsystem: String) {
+        (self.subsystem, self.mode) = (subsystem, mode.rawValue)
+    }
 
     package var change: Change? { Change("set mode", on: subsystem) }
 
@@ -79,7 +81,8 @@ package struct SetWeight: FleetOperation {
     package func run(in context: OperationContext) async throws -> SetWeight {
         let record = try await context.subsystem(subsystem)
         if record.hasOwnChoice, weight != 1 {
-            throw Problem(.conflict, "a weight has no effect in \(subsystem), whose subjects have no shares; use priorities")
+            throw Problem(
+                .conflict, "a weight has no effect in \(subsystem), whose subjects have no shares; use priorities")
         }
         if record.mode == .fifo, weight != 1 {
             throw Problem(
@@ -88,7 +91,8 @@ package struct SetWeight: FleetOperation {
         if try await context.store.setWeight(weight, of: subject, in: subsystem) { return self }
         throw Problem(
             .conflict,
-            "\(Format.count(FleetStore.weightsMax)) subjects of \(subsystem) have a weight already; set some to 1 first")
+            "\(Format.count(FleetStore.weightsMax)) subjects of \(subsystem) have a weight already; set some to 1 first"
+        )
     }
 
     package func outcome(of _: SetWeight) -> String? { "Set the weight of a subject to \(Format.weight(weight))." }
@@ -119,7 +123,8 @@ package struct SkipJob: FleetOperation {
 package struct ListBacklogs: FleetOperation {
     package struct Answer: Codable, Sendable { package let backlogs: [BacklogView] }
 
-    package static let endpoint = Endpoint(.get, "/v1/backlogs", needs: .grant(.view), members: ["subsystem", "subject"])
+    package static let endpoint = Endpoint(
+        .get, "/v1/backlogs", needs: .grant(.view), members: ["subsystem", "subject"])
     /// Each reads thousands of rows.
     private static let share = Share("requests for backlogs", total: 16, perPrincipal: 2, setting: "docs/security.md")
     let subsystem, subject: String?
