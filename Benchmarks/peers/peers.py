@@ -13,6 +13,8 @@ done to the moment when all are done, so the time that the workers need to boot
 is left out, and "jobs_per_second" is 0.95 × N / seconds. A job is done when its
 handler has run: the last few may still wait for their acknowledgement, so N
 should be far larger than what the workers prefetch (20,000 or more).
+"processor_microseconds" is the time of the whole machine for one job. "wal_bytes" is
+what PostgreSQL logs for one job while the workers run, so without storing the job.
 
 One line of JSON goes to stdout, all else to stderr. Exit status: 0 when all jobs
 were done, 69 when the peer is not installed, 70 for another failure,
@@ -35,7 +37,8 @@ sys.dont_write_bytecode = True  # Nothing but sources in the directory of this p
 from counters import jobs_counted
 from processes import STOP_SIGNALS, Processes
 
-PEERS = ("celery", "dramatiq", "taskiq", "procrastinate", "sidekiq")
+ON_POSTGRES = ("procrastinate", "pgqueuer", "bullmq", "pull", "pull-single")
+PEERS = ("celery", "dramatiq", "taskiq", "sidekiq", *ON_POSTGRES)
 HERE = Path(__file__).resolve().parent
 POLL_SECONDS = 0.05
 PATIENCE_SECONDS = 60
@@ -51,15 +54,16 @@ def main():
     parser.add_argument("--amqp-url", default="")
     parser.add_argument("--database-url", default="")
     options = parser.parse_args()
-    url = "database_url" if options.peer == "procrastinate" else "amqp_url"
+    url = "database_url" if options.peer in ON_POSTGRES else "amqp_url"
     if options.peer != "sidekiq" and not getattr(options, url):
         give_up(70, f"{options.peer} needs --{url.replace('_', '-')}")
-    run = f"peers_{options.peer}_{secrets.token_hex(4)}"
+    run = f"peers_{options.peer.replace('-', '_')}_{secrets.token_hex(4)}"
     directory = options.directory.resolve() / run
     try:
         report = measure(options, run, directory)
     except (ImportError, FileNotFoundError) as error:
-        packages = f"{sys.executable} -m pip install -r {HERE / 'requirements.txt'}"
+        requirements = "requirements-bullmq.txt" if options.peer == "bullmq" else "requirements.txt"
+        packages = f"{sys.executable} -m pip install -r {HERE / requirements}"
         if options.peer == "sidekiq":
             packages = "apt-get install redis-server ruby-sidekiq"
         give_up(69, f"{options.peer} is not installed: {error}. Install it: {packages}")
@@ -73,6 +77,7 @@ def measure(options, run, directory):
     (directory / "counters").mkdir(parents=True)
     # The peer's module reads these here and again in each worker process.
     os.environ.update(
+        PEER_NAME=options.peer,
         PEER_QUEUE=run,
         PEER_COUNTERS=str(directory / "counters"),
         PEER_AMQP_URL=options.amqp_url,
@@ -81,16 +86,19 @@ def measure(options, run, directory):
     )
     if options.tuned:
         os.environ["PEER_TUNED"] = "1"
-    peer = importlib.import_module(f"{options.peer}_app")
+    peer = importlib.import_module(f"{options.peer.removesuffix('-single')}_app")
     description = peer.describe(options.processes)
     workers = Processes()
     on_stop_signals(interrupt)
     try:
         publish_seconds = peer.publish(options.jobs)
         log = directory / "workers.log"
+        wal_before = wal_bytes(options.peer)
         for command in peer.worker_commands(options.processes):
             workers.start(command, HERE, log)
-        seconds = wait_until_done(options.jobs, directory / "counters", workers, log)
+        seconds, busy = wait_until_done(options.jobs, directory / "counters", workers, log)
+        workers.stop()
+        wal = wal_bytes(options.peer) - wal_before
     finally:
         on_stop_signals(signal.SIG_IGN)
         workers.stop()
@@ -101,12 +109,24 @@ def measure(options, run, directory):
         "jobs": options.jobs,
         "seconds": round(seconds, 3),
         "jobs_per_second": round(0.95 * options.jobs / seconds, 1),
+        "processor_microseconds": round(1e6 * busy / (0.95 * options.jobs), 1),
+        "wal_bytes": round(wal / options.jobs),
         "publish_per_second": round(options.jobs / publish_seconds, 1),
     }
 
 
+def wal_bytes(peer):
+    return importlib.import_module("database").wal_bytes() if peer in ON_POSTGRES else 0
+
+
+def busy_seconds():
+    """The processor time of the whole machine, so that the servers count too."""
+    user, nice, system, _idle, _disk, hard, soft = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + hard + soft) / os.sysconf("SC_CLK_TCK")
+
+
 def wait_until_done(jobs, counters, workers, log):
-    """The seconds from 5 % done to all done."""
+    """The seconds from 5 % done to all done, and the processor time in between."""
     done, start, now, last_progress = 0, None, None, time.monotonic()
     while done < jobs:
         time.sleep(POLL_SECONDS)
@@ -114,7 +134,7 @@ def wait_until_done(jobs, counters, workers, log):
         if done > before:
             last_progress = now
         if start is None and done >= 0.05 * jobs:
-            start = now
+            start, busy_at_start = now, busy_seconds()
         stuck = now - last_progress > PATIENCE_SECONDS or not workers.all_running()
         if stuck and done < jobs:
             last_words = "\n".join(log.read_text(errors="replace").splitlines()[-20:])
@@ -122,7 +142,7 @@ def wait_until_done(jobs, counters, workers, log):
             give_up(70, f"{cause}. The end of {log}:\n{last_words}")
     if now == start:
         give_up(70, f"{jobs} jobs are too few to measure, give more --jobs")
-    return now - start
+    return now - start, busy_seconds() - busy_at_start
 
 
 def interrupt(number, _frame):

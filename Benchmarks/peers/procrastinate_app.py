@@ -12,14 +12,12 @@ import sys
 import time
 
 import procrastinate
-import psycopg
-from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from counters import count_job
+from database import SCHEMA, URL, create_schema, describe_server, drop_schema
 
-URL = os.environ["PEER_DATABASE_URL"]
-QUEUE = SCHEMA = os.environ["PEER_QUEUE"]
+QUEUE = SCHEMA
 JOBS_AT_A_TIME = 4 if "PEER_TUNED" in os.environ else 1
 DEFERRED_AT_A_TIME = 1000
 
@@ -34,14 +32,9 @@ async def no_op():
 
 
 def describe(processes):
-    with psycopg.connect(URL) as connection:
-        server, fsync, commit = (
-            connection.execute(f"show {setting}").fetchone()[0]
-            for setting in ("server_version", "fsync", "synchronous_commit")
-        )
     return {
         "version": procrastinate.__version__,
-        "broker": f"PostgreSQL {server.split()[0]}, fsync {fsync}, synchronous_commit {commit}",
+        "broker": describe_server(),
         "settings": f"{processes} processes × {JOBS_AT_A_TIME} asynchronous jobs, deferred in batches of "
         f"{DEFERRED_AT_A_TIME}, finished jobs deleted",
         "keeps": "at least once if the application retries the jobs of dead workers, no deduplication, no results",
@@ -49,7 +42,7 @@ def describe(processes):
 
 
 def publish(jobs):
-    run_sql("create schema {}")
+    create_schema()
     with app.open():
         app.schema_manager.apply_schema()
         start = time.perf_counter()
@@ -64,10 +57,4 @@ def worker_commands(processes):
     return [[*program, "worker", *options]] * processes
 
 
-def clean_up():
-    run_sql("drop schema if exists {} cascade")
-
-
-def run_sql(statement):
-    with psycopg.connect(URL) as connection:
-        connection.execute(sql.SQL(statement).format(sql.Identifier(SCHEMA)))
+clean_up = drop_schema

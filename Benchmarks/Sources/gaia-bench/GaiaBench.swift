@@ -14,6 +14,7 @@ struct GaiaBench: Program {
         subcommands: [
             ThroughputBench.self,
             CompareBench.self,
+            BacklogBench.self,
             LatencyBench.self,
             EnqueueBench.self,
             IdleBench.self,

@@ -43,6 +43,18 @@ struct BenchmarkTests {
                 "gaia / whole loop in C, ledger", "gaia / whole loop in C, bare table",
             ]
         ),
+        (
+            "backlog --only modes spread group --jobs 1000 --rounds 1 --spread 50 --waiting 100",
+            ["fair / fifo", "1 subject", "50 subjects", "50 groups", "one group"]
+        ),
+        (
+            "backlog --only flood shares broker limit --jobs 500 --flood 2000 --probes 2 --seconds 2 --waiting 200",
+            [
+                "another subject, behind 2,000 jobs", "slot time, jobs of 1 s / slot time, jobs of 50 ms",
+                "another subject, behind 500 jobs in the broker", "no limit, behind 200 limited jobs, fifo",
+                "no limit, behind 200 limited jobs, fair: first",
+            ]
+        ),
         ("latency --rate 100 --seconds 2 --rounds 20", ["one job at a time", "100 jobs/s for 2 s"]),
         (
             "latency --only relay rescue failover --rounds 2",
@@ -128,6 +140,7 @@ struct BenchmarkTests {
             ("compare --peers --only resque", "resque"), ("compare --peers --scripts /nowhere", "/nowhere"),
             ("latency --rate 0", "counts"), ("latency --plot /nowhere/picture.png", "/nowhere"),
             ("enqueue --batch 2000", "--batch"), ("sessions --sessions 4", "--sessions"),
+            ("backlog --waiting 1", "--waiting"),
         ])
     func refuses(_ command: String, _ reason: String) async throws {
         let (status, program) = try await run(command)

@@ -1,10 +1,14 @@
 import ArgumentParser
+import AMQPClient
+import FleetBroker
 import FleetHost
 import FleetLab
 import FleetModel
 import FleetStack
 import FleetStore
+import FleetWeb
 import Foundation
+import PullWorkersFeature
 
 struct CompareBench: Benchmark {
     static let configuration = CommandConfiguration(
@@ -17,10 +21,18 @@ struct CompareBench: Benchmark {
             measured alone, on one connection.
 
             With --peers, each system has its default settings, except that it must not lose a job when a worker stops normally. \
-            The programs for them are in Benchmarks/peers, and ./gaia installs their packages.
+            The programs for them are in Benchmarks/peers, and ./gaia installs their packages. The peers pull and pull-single are \
+            our own pull workers in Python: with batches of 100, and with one job per request from 10 loops in each process. \
+            Processor time is that of the whole machine. WAL bytes leave out the storing of the jobs.
             """)
 
-    enum Peer: String, CaseIterable, ExpressibleByArgument { case sidekiq, dramatiq, taskiq, celery, procrastinate }
+    enum Peer: String, CaseIterable, ExpressibleByArgument {
+        case sidekiq, dramatiq, taskiq, celery, procrastinate, pgqueuer, bullmq, pull
+        case pullSingle = "pull-single"
+
+        /// For Sidekiq, no setting made a difference. The last four have only their fast settings.
+        var canBeTuned: Bool { [.dramatiq, .taskiq, .celery, .procrastinate].contains(self) }
+    }
 
     private enum Case {
         case workers, broker
@@ -44,6 +56,8 @@ struct CompareBench: Benchmark {
     var tuned = false
     @Option(help: "For --peers: a Python interpreter that has the packages.")
     var python = "python3"
+    @Option(help: "For --peers: a Python interpreter that has BullMQ.")
+    var bullmqPython = "python3"
     @Option(help: "For --peers: the directory of the programs.")
     var scripts = "Benchmarks/peers"
     @OptionGroup var output: OutputOptions
@@ -59,9 +73,8 @@ struct CompareBench: Benchmark {
 
     private var others: [Case] {
         guard peers else { return [.broker, .loop(isBare: true), .loop(isBare: false)] }
-        // For Sidekiq, no setting made a difference.
         return only.flatMap { peer in
-            (tuned && peer != .sidekiq ? [false, true] : [false]).map { Case.peer(peer, isTuned: $0) }
+            (tuned && peer.canBeTuned ? [false, true] : [false]).map { Case.peer(peer, isTuned: $0) }
         }
     }
 
@@ -71,9 +84,12 @@ struct CompareBench: Benchmark {
             try await floor.prepare()
             try await inTurns([.workers] + others, rounds: rounds) { try await measure($0, $1, lab, floor) }
         }
-        for row in report.contents.rows where row.name != "gaia" && (peers || row.name.hasPrefix("whole loop")) {
-            report.addRatio("gaia", to: row.name)
+        let rates = report.contents.rows.filter { $0.unit == "jobs/s" }.map(\.name)
+        for name in rates where name != "gaia" && (peers || name.hasPrefix("whole loop")) {
+            report.addRatio("gaia", to: name)
         }
+        report.addRatio(Peer.pull.rawValue, to: Peer.pgqueuer.rawValue)
+        report.addRatio(Peer.pullSingle.rawValue, to: Peer.bullmq.rawValue)
         report.note(
             "gaia: no confirmed job is lost, one outcome per job; synchronous commits; results stored and confirmed")
     }
@@ -97,34 +113,61 @@ struct CompareBench: Benchmark {
             lab.report.add(
                 "claim and complete, \(name)", try await floor.claimAndComplete(sql, "alone-\(keys)"), "jobs/s")
             lab.report.add("whole loop in C, \(name)", try await floor.loop(sql, keys, threads: workers), "jobs/s")
+        case .peer(let peer, _) where peer == .pull || peer == .pullSingle: try await measurePull(peer, keys, lab)
         case .peer(let peer, let isTuned): try await measure(peer, isTuned: isTuned, lab)
         }
     }
 
-    private struct PeerOutput: Decodable {
-        let version, broker, settings, keeps: String
-        let jobsPerSecond: Double
+    /// Publishes the jobs and reads their results. pull_app.py starts its workers when all jobs are in the backlog.
+    private func measurePull(_ peer: Peer, _ keys: String, _ lab: Lab) async throws {
+        let load = Load(count: jobs, keys: keys, kinds: [JobKind("pulled.noop.v1", "{}")])
+        try await lab.store.serveByPull("pulled")
+        try await AMQPSession.withConnection(lab.amqp) {
+            try await $0.declare(FleetBroker.topology(subsystems: ["pulled"]))
+        }
+        let secret = AccessSecret.random()
+        _ = try await lab.store.addToken("\(keys)pull", secret: secret, grants: [Grant("work", "pulled")])
+        try await lab.start(workers: 0)
+        let variables = ["GAIA_URL": "http://\(try await lab.fleet.startWeb())", "GAIA_TOKEN": secret]
+        async let outcome = lab.run(load)
+        guard try await measure(peer, isTuned: false, lab, variables: variables) else {
+            throw failure(lab.report.contents.notes.last ?? "\(peer.rawValue) was not measured")
+        }
+        if let failed = try await outcome.failures.first { throw failure("a job has failed: \(failed)") }
+        try await lab.fleet.stop()
     }
 
-    private func measure(_ peer: Peer, isTuned: Bool, _ lab: Lab) async throws {
-        let (name, environment) = (isTuned ? "\(peer), tuned" : "\(peer)", lab.stack.environment)
+    private struct PeerOutput: Decodable {
+        let version, broker, settings, keeps: String
+        let jobsPerSecond, processorMicroseconds, walBytes: Double
+    }
+
+    /// - Returns: whether the peer was measured.
+    @discardableResult
+    private func measure(_ peer: Peer, isTuned: Bool, _ lab: Lab, variables: [String: String] = [:]) async throws -> Bool {
+        let (name, environment) = (isTuned ? "\(peer.rawValue), tuned" : peer.rawValue, lab.stack.environment)
         let arguments: [String] = [
             "\(scripts)/peers.py", peer.rawValue, "--jobs", "\(jobs)", "--processes", "\(workers)",
             "--directory", "\(lab.stack.directory)/peers", "--amqp-url", environment["GAIA_AMQP_URL"] ?? "",
             "--database-url", environment["GAIA_DATABASE_URL"] ?? "",
         ]
         let child = try ChildProcess.start(
-            executable: python, arguments: arguments + (isTuned ? ["--tuned"] : []), output: .capture)
+            executable: peer == .bullmq ? bullmqPython : python, arguments: arguments + (isTuned ? ["--tuned"] : []),
+            environment: ProcessInfo.processInfo.environment.merging(variables) { $1 }, output: .capture)
         let status = await child.exitStatus()
         let lines = child.capturedOutput.split(separator: "\n")
         guard status.isSuccess, let line = lines.last(where: { $0.hasPrefix("{") }) else {
             // If a system is not installed, the others are still measured.
-            return lab.report.note("\(name) was not measured: \(lines.last.map(String.init) ?? "\(status)")")
+            lab.report.note("\(name) was not measured: \(lines.last.map(String.init) ?? "\(status)")")
+            return false
         }
         let decoder = JSONDecoder()
         decoder.keyDecodingStrategy = .convertFromSnakeCase
         let said = try decoder.decode(PeerOutput.self, from: Data(line.utf8))
         lab.report.add(name, said.jobsPerSecond, "jobs/s")
+        lab.report.add("\(name): processor time", said.processorMicroseconds, "µs/job")
+        if said.walBytes > 0 { lab.report.add("\(name): WAL", said.walBytes, "bytes/job") }
         lab.report.note("\(name): version \(said.version); \(said.broker); \(said.settings); guarantees: \(said.keeps)")
+        return true
     }
 }

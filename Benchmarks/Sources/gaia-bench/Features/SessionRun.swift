@@ -66,7 +66,7 @@ final class SessionRun: Sendable {
             try fleet.start(
                 "session-host --url \(url) --sessions \(count) --lessons \(lessons)", name: name, program: "gaia-bench")
         }
-        try await awaitRows("sessions wait", options.sessions, in: "gaia.pull_worker where poll > 0")
+        try await awaitRows("sessions wait", options.sessions, in: "gaia.session")
         // The first task also waits until gaia web consumes its queue.
         try await enqueue("first", 0..<1)
         try await awaitResults("start")
@@ -122,7 +122,10 @@ final class SessionRun: Sendable {
         // Requests that the sessions had already sent can still change the ledger.
         try await Task.sleep(for: .seconds(1))
         let claims = try await rows(
-            "select c.key, c.token, w.name from gaia.pull_claim c join gaia.worker w on w.id = c.worker where w.host = '\(names[0])'"
+            """
+            select j.key, j.token, w.name from gaia.job j join gaia.worker w on w.id = j.worker
+            where j.state = 'running' and w.host = '\(names[0])'
+            """
         )
         try await load
         var ends: [String: Double] = [:]
@@ -150,7 +153,7 @@ final class SessionRun: Sendable {
         let count = options.backlog + options.rounds
         showProgress("backlog: publishing \(Terminal.grouped(count)) tasks …")
         try await enqueue("backlog", 0..<count)
-        try await awaitRows("tasks wait", count, in: "gaia.offer")
+        try await awaitRows("tasks wait", count, in: "gaia.ready_task")
         let curl = CurlMulti()
         let client = PullClient(urls: [url], token: secret, curl: curl, patience: Lab.stall)
         let times = try await withCleanup {

@@ -99,7 +99,7 @@ struct SessionHost: AsyncParsableCommand {
 
     private func session(_ number: Int, _ client: PullClient) -> PullLoop {
         var profile = PullProfile(name: "\(name).\(number)", host: name, subsystems: [SessionTask.type.subsystem])
-        profile.lesson = "lesson-\(number % lessons)"
+        (profile.lesson, profile.continues) = ("lesson-\(number % lessons)", true)
         return PullLoop(client, profile) { [session = profile.name] job, lease in
             try SessionEvent.write(.claimed, job, session)
             do {
