@@ -63,12 +63,28 @@ extension FleetStore {
 
     /// Stores delivered jobs in the backlog, in this order.
     ///
-    /// - Parameter requests: each job once.
     /// - Returns: an answer for each, as for a claim. A job that waits in the ledger now is `parked`. None is `claimed`.
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
     package func store(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
-        if requests.isEmpty { return [] }
-        return try await ask(requests) { requests in
+        var answers = [ClaimAnswer](repeating: .again, count: requests.count)
+        var open = Array(requests.indices)
+        // A statement can name a row only once, so repeats within the batch follow in another transaction.
+        while !open.isEmpty {
+            var seen = Set<JobIdentity>(minimumCapacity: open.count)
+            var (firsts, repeats): ([Int], [Int]) = ([], [])
+            for index in open {
+                if seen.insert(requests[index].job.identity).inserted { firsts.append(index) } else { repeats.append(index) }
+            }
+            for (index, answer) in zip(firsts, try await storeDistinct(firsts.map { requests[$0] }, by: owner)) {
+                answers[index] = answer
+            }
+            open = repeats
+        }
+        return answers
+    }
+
+    private func storeDistinct(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
+        try await ask(requests) { requests in
             let jobs = requests.map(\.job)
             let groups = jobs.map(\.group)
             let options: [PostgresValue] = [

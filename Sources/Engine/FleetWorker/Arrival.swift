@@ -3,6 +3,15 @@ import FleetBroker
 import FleetModel
 import FleetStore
 
+/// Names a delivery, to settle it.
+package enum DeliveryTag: Sendable, Hashable {
+    case message(AMQPDeliveryTag)
+    case backlog(BacklogDelivery)
+
+    package var message: AMQPDeliveryTag? { if case .message(let tag) = self { tag } else { nil } }
+    package var backlog: BacklogDelivery? { if case .backlog(let delivery) = self { delivery } else { nil } }
+}
+
 /// A received job: a parsed delivery for which this worker has a handler. It is a class, because it is passed around a lot, and
 /// copies of its many strings and arrays would be expensive.
 package final class Arrival: Sendable {
@@ -12,12 +21,13 @@ package final class Arrival: Sendable {
     package let payload: String
     let definition: JobDefinition
     let run: JobDefinition.Prepared
-    /// Without its body.
-    let delivery: AMQPDelivery
+    package let tag: DeliveryTag
+    /// Without its body. Nil if the job was picked from the backlog.
+    private let message: AMQPDelivery?
     let delivered = ContinuousClock.now
     /// The metrics of its type.
     let metrics: JobMetrics.OfType
-    /// How long it was in the broker's queue, by the clocks of two machines; nil if the message has no time.
+    /// How long it was in the backlog, or in the broker's queue by the clocks of two machines; nil if that is unknown.
     let queued: Duration?
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected
@@ -48,13 +58,7 @@ package final class Arrival: Sendable {
         } catch {
             throw Rejection(.invalidJSON, error.description)
         }
-        do {
-            run = try definition.prepare(job.payload)
-        } catch {
-            throw Rejection(
-                .invalidParameters,
-                "the payload is not a valid \(job.type): \(error); gaia types \(job.type) prints the schema")
-        }
+        run = try Self.prepare(job, definition)
         // Only `payload` is needed from here on. Keeping the bytes too would double the memory.
         job.payload = []
         var delivery = delivery
@@ -65,10 +69,40 @@ package final class Arrival: Sendable {
         self.payload = payload
         self.definition = definition
         self.metrics = metrics.of(definition.type)
-        self.delivery = delivery
+        (tag, message) = (.message(delivery.tag), delivery)
     }
 
-    package var tag: AMQPDeliveryTag { delivery.tag }
+    /// Parses a job that was picked from the backlog.
+    ///
+    /// - Throws: why its handler cannot run it.
+    package init(_ taken: TakenJob, definitions: [String: JobDefinition], metrics: JobMetrics) throws(Rejection) {
+        var job = taken.job
+        guard let definition = definitions[job.type.name] else {
+            throw Rejection(.unknownType, "this worker has no handler for the type '\(job.type)'")
+        }
+        run = try Self.prepare(job, definition)
+        payload = String(decoding: job.payload, as: UTF8.self)
+        job.payload = []
+        queued = taken.isNew ? taken.age : nil
+        self.job = job
+        identity = job.identity
+        self.definition = definition
+        self.metrics = metrics.of(definition.type)
+        (tag, message) = (.backlog(taken.delivery), nil)
+    }
+
+    private static func prepare(_ job: Job, _ definition: JobDefinition) throws(Rejection) -> JobDefinition.Prepared {
+        do {
+            return try definition.prepare(job.payload)
+        } catch {
+            throw Rejection(
+                .invalidParameters,
+                "the payload is not a valid \(job.type): \(error); gaia types \(job.type) prints the schema")
+        }
+    }
+
+    /// Without its body.
+    var delivery: AMQPDelivery { message ?? AMQPDelivery(describing: job) }
 
     /// The delivery with its body, for `gaia.dead`. The body is the normalised JSON, not the original bytes.
     var whole: AMQPDelivery {
@@ -81,5 +115,16 @@ package final class Arrival: Sendable {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: job.attemptsMax ?? definition.retry.attemptsMax,
             isRepeatable: run.isRepeatable)
+    }
+}
+
+extension AMQPDelivery {
+    /// Describes a picked job to the code that traces and refuses messages. Its tag belongs to no connection.
+    init(describing job: Job) {
+        let message = job.message()
+        self.init(
+            tag: AMQPDeliveryTag(generation: 0, channel: 0, value: 0), queue: FleetBroker.jobsQueue(job.type.subsystem),
+            exchange: message.exchange, routingKey: job.type.name, redelivered: false, properties: message.properties,
+            body: message.body, bodyBytes: UInt64(message.body.count))
     }
 }

@@ -4,16 +4,10 @@ import FleetStore
 
 /// Makes a worker store its jobs in `gaia.backlog` instead of running them. Its definitions only check the payloads.
 package struct BacklogIntake: Sendable {
-    /// Answers like a claim, but a job that it has stored is `parked`.
-    package typealias Store = @Sendable (FleetStore, [ClaimRequest], WorkerEpoch) async throws -> [ClaimAnswer]
-
     /// The subsystems whose one definition takes jobs of any type.
     let openSubsystems: Set<String>
-    let store: Store
 
-    package init(openSubsystems: Set<String>, store: @escaping Store) {
-        (self.openSubsystems, self.store) = (openSubsystems, store)
-    }
+    package init(openSubsystems: Set<String>) { self.openSubsystems = openSubsystems }
 }
 
 /// An intake counts the attempts of remote workers as its own, and publishes their events. So metrics, alerts

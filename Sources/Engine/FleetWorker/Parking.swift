@@ -16,6 +16,7 @@ import Synchronization
 /// Returning the message to its queue would not do. It would come back at once, and reach the broker's delivery limit.
 extension Worker {
     func parkOrRefuse(_ refusal: RejectedDelivery) async throws -> Publication {
+        if let taken = refusal.tag.backlog { return try await parkOrDiscard(refusal, taken) }
         let (delivery, rejection) = (refusal.delivery, refusal.rejection)
         guard configuration.mode == .push, configuration.park > .zero,
             rejection.reason == .unknownType || rejection.reason == .invalidParameters,
@@ -39,6 +40,42 @@ extension Worker {
         publication.acknowledge = delivery.tag
         publication.isDeadLetter = true
         return publication
+    }
+
+    /// A picked job has no message to move. It is parked in the backlog, or discarded in the ledger.
+    private func parkOrDiscard(_ refusal: RejectedDelivery, _ taken: BacklogDelivery) async throws -> Publication {
+        var (refusal, pause) = (refusal, Picking.parkingPauseMax)
+        var publication = Publication()
+        publication.taken = taken
+        if configuration.park > .zero, refusal.rejection.reason == .invalidParameters,
+            let type = definitions[refusal.delivery.routingKey]?.type,
+            let limit = try await parkingLimit(of: type, payload: refusal.delivery.body)
+        {
+            let age = min(refusal.age, parkingTime(of: type))
+            if age < limit {
+                (publication.isParked, pause) = (true, min(max(age / 10, .seconds(1)), pause))
+                counters.count { $0.parked += 1 }
+            } else {
+                let why = "no worker of another release took it within \(limit.components.seconds) s: \(refusal.rejection)"
+                refusal = RejectedDelivery(refusal.delivery, Rejection(.invalidParameters, why), tag: refusal.tag)
+            }
+        }
+        if !publication.isParked, let ended = try await end(refusal) { return ended }
+        try await store.settle([taken], isPublished: false, pause: pause)
+        if parkingLines.withLock({ $0.take(at: .now) }) != nil {
+            logger.info("parked (\(refusal.rejection.reason.rawValue)): \(taken.identity) stays in the backlog")
+        }
+        return publication
+    }
+
+    /// For how long this worker has been parking picked jobs of a type. The time that a job has waited before does not count.
+    private func parkingTime(of type: JobType) -> Duration {
+        let now = ContinuousClock.now
+        return parkingTimes.withLock { times in
+            let first = times[type.name].flatMap { now - $0.last < Picking.parkingPauseMax * 6 ? $0.first : nil } ?? now
+            times[type.name] = (first, now)
+            return now - first
+        }
     }
 
     /// How long a job can be parked. Nil if the ledger shows that no release can run it.

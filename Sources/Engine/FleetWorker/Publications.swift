@@ -27,7 +27,7 @@ extension Publication {
         var waiters = Dictionary(grouping: waiters, by: \.identity)
         return finished.map { finished in
             var publication = Publication()
-            publication.acknowledge = finished.arrival.tag
+            publication.settle(finished.arrival.tag)
             let job = finished.arrival.job
             if finished.isNew { publication.bestEffort = finished.result.events(of: job) }
             publication.answer(

@@ -67,6 +67,8 @@ public final class Worker: Service {
     let tracing: WorkerTracing?
     let retryLines = Mutex(LogRateLimiter())
     let parkingLines = Mutex(LogRateLimiter())
+    /// When a picked job of each type was first and last parked.
+    let parkingTimes = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
     let publishing = LinkStatus(role: "publish", part: "worker")
     let consuming = LinkStatus(role: "consume", part: "worker")
     let consumerCheck: ConsumerCheck
@@ -159,7 +161,8 @@ public final class Worker: Service {
         database.applicationName = "gaia control"
         controlMessages = PostgresListener(
             configuration: database,
-            channels: [FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel], logger: logger)
+            channels: [FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel]
+                + (configuration.mode == .push ? [FleetStore.backlogChannel] : []), logger: logger)
     }
 
     // MARK: Starting and stopping
@@ -184,9 +187,11 @@ public final class Worker: Service {
                 try await limits.prepare()
                 // Read the pauses first, so that no paused job starts.
                 let pauses = try await currentPauses()
+                let backlogs = try await currentBacklogs()
                 try await register()
                 try await store.remember(reportedDefinitions)
                 feed(.paused(pauses))
+                feed(.backlogs(backlogs))
             } catch {
                 await pool.close()
                 group.cancelAll()
@@ -218,6 +223,9 @@ public final class Worker: Service {
         var settings = WorkerCore.Settings(
             slots: Dictionary(uniqueKeysWithValues: subsystems.map { ($0, configuration.slotCount(of: $0)) }),
             lease: configuration.lease, drain: configuration.drain)
+        if configuration.mode == .push {
+            settings.types = Dictionary(grouping: definitions.values.map(\.type), by: \.subsystem)
+        }
         settings.fixed = Set(configuration.slotLimits.keys)
         settings.lendsSlots = configuration.lendsSlots
         settings.retryAgeMax = configuration.retryAgeMax

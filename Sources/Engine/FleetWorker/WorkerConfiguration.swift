@@ -134,9 +134,10 @@ package struct WorkerSettings: SettingGroup {
     ]
 }
 
-/// The most jobs in one claim and in one completion. Hundreds of jobs share a round trip, but no statement holds row locks for
+/// The most jobs in one claim, store or completion. Hundreds of jobs share a round trip, but no statement holds row locks for
 /// long.
 enum BatchLimit {
     static let claim = 500
+    static let store = 500
     static let completion = 1_000
 }

@@ -35,15 +35,6 @@ extension Worker {
     private func ask(_ request: WorkerCore.Request) async throws -> WorkerCore.Response {
         switch request {
         case .claim(let batch, let owner):
-            if let intake = configuration.intake {
-                let answers = try await intake.store(batchStore, batch.map(\.claim), owner)
-                for (arrival, answer) in zip(batch, answers) {
-                    // Here every new job counts as parked, so that answer is no repeat.
-                    if case .parked = answer { continue }
-                    note([answer], [arrival])
-                }
-                return .claims(batch, answers, owner, isRepeat: false)
-            }
             jobMetrics.claimed(batch.count)
             configuration.fault?.reach(.claiming, batch.map(\.job.key))
             let answers = try await batchStore.claim(batch.map(\.claim), by: owner)
@@ -53,6 +44,15 @@ extension Worker {
             let answers = try await batchStore.classify(batch.map(\.claim), by: owner)
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
+        case .store(let batch, let owner):
+            let answers = try await batchStore.store(batch.map(\.claim), by: owner)
+            for (arrival, answer) in zip(batch, answers) {
+                // Here every new job counts as parked, so that answer is no repeat.
+                if case .parked = answer { continue }
+                note([answer], [arrival])
+            }
+            return .stored(batch, answers, owner)
+        case .backlog(let request): return try await settleAndPick(request)
         case .hold(let batch):
             let held = try await batchStore.hold(batch.map(\.claim))
             counters.count { $0.parked += held.count }
@@ -88,6 +88,24 @@ extension Worker {
             try await store.release(owner)
             return .released
         }
+    }
+
+    private func settleAndPick(_ request: BacklogRequest) async throws -> WorkerCore.Response {
+        try await store.settle(request.returned, isPublished: false)
+        guard let pick = request.pick else {
+            try await store.settle(request.acknowledged, isPublished: true)
+            return .picked(request, [], refused: [], wait: nil)
+        }
+        let (jobs, wait) = try await store.pick(pick, settling: request.acknowledged, isRepeat: request.isRepeat)
+        var (arrivals, refused): ([Arrival], [RejectedDelivery]) = ([], [])
+        for taken in jobs {
+            do throws(Rejection) {
+                arrivals.append(try Arrival(taken, definitions: definitions, metrics: jobMetrics))
+            } catch {
+                refused.append(RejectedDelivery(taken, error))
+            }
+        }
+        return .picked(request, arrivals, refused: refused, wait: wait)
     }
 
     // MARK: Claims
@@ -139,14 +157,14 @@ extension Worker {
     }
 
     /// - Returns: nil if the message must go to `gaia.dead`.
-    private func end(_ refusal: RejectedDelivery) async throws -> Publication? {
+    func end(_ refusal: RejectedDelivery) async throws -> Publication? {
         let (delivery, rejection) = (refusal.delivery, refusal.rejection)
-        guard rejection.concernsJob, let message = RejectedMessage(delivery, rejection) else { return nil }
+        guard rejection.concernsJob || refusal.tag.backlog != nil, let message = RejectedMessage(delivery, rejection) else { return nil }
         do {
             guard let (result, isNew) = try await store.refuse(message, worker: configuration.name) else { return nil }
             let waiters = try await store.waiters(of: [message.identity])
             var publication = Publication()
-            publication.acknowledge = delivery.tag
+            publication.settle(refusal.tag)
             if isNew {
                 counters.count { $0.rejected += 1 }
                 logger.notice(
@@ -255,7 +273,7 @@ struct DatabaseErrors: Sendable {
 extension WorkerCore.Request {
     fileprivate var isClaim: Bool {
         switch self {
-        case .claim, .classify, .hold: true
+        case .claim, .classify, .hold, .store, .backlog: true
         default: false
         }
     }

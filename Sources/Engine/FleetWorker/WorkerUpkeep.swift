@@ -8,7 +8,7 @@ import Synchronization
 extension Worker {
     /// How often to read the cancelled jobs, in case a notification was lost.
     static let cancellationsInterval: Duration = .milliseconds(500)
-    /// How often to read the pauses, for the same reason.
+    /// How often to read the pauses and the state of the backlogs, for the same reason.
     static let pausesInterval: Duration = .seconds(5)
 
     /// Cancels jobs and pauses subsystems when an operator says so. A notification only says that something has changed; the
@@ -19,7 +19,12 @@ extension Worker {
             group.addTask {
                 for await notification in self.controlMessages.notifications {
                     switch notification {
-                    case .message(FleetStore.limitChannel, let payload): self.limits.handleNotification(payload)
+                    case .message(FleetStore.limitChannel, let payload):
+                        self.limits.handleNotification(payload)
+                        // A changed rule can move a subsystem into the backlog, or out of it.
+                        if payload.isEmpty { wakeUp.notify() }
+                    case .message(FleetStore.backlogChannel, let subsystem):
+                        if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
                     case .message: wakeUp.notify()
                     // Notifications may have been missed.
@@ -37,6 +42,7 @@ extension Worker {
                         if isNotified || ContinuousClock.now - looked >= Self.pausesInterval {
                             looked = .now
                             try await self.readPauses()
+                            self.feed(.backlogs(try await self.currentBacklogs()))
                         }
                         try await self.readCancellations()
                     } catch {
@@ -51,6 +57,12 @@ extension Worker {
     /// An intake is never paused, so that cancellations find their jobs in the ledger. The ledger keeps paused jobs from remote workers.
     func currentPauses() async throws -> Pauses {
         configuration.mode == .intake ? Pauses() : try await store.pauses(of: Array(subsystems))
+    }
+
+    /// An intake stores all jobs.
+    func currentBacklogs() async throws -> [String: BacklogState] {
+        if configuration.mode == .push { return try await store.backlogStates(of: subsystems) }
+        return Dictionary(uniqueKeysWithValues: subsystems.map { ($0, BacklogState(isUsed: true, wait: nil)) })
     }
 
     private func readPauses() async throws {

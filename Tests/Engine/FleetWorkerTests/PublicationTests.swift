@@ -58,7 +58,7 @@ struct ArrivalTests {
         let arrival = try arrival("k", payload: #" { "n" : 5 } "#, number: 9)
         #expect(arrival.payload == #"{"n":5}"#)
         #expect(arrival.job.payload.isEmpty, "one copy is enough")
-        #expect(arrival.tag.value == 9)
+        #expect(arrival.tag.message?.value == 9)
     }
 
     @Test("Each kind of invalid message has its own rejection reason")

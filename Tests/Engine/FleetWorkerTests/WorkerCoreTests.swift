@@ -51,14 +51,14 @@ struct WorkerCoreTests {
             Issue.record("\(actions)")
             return
         }
-        #expect(batch.map(\.acknowledge) == [run.arrival.tag])
+        #expect(batch.map(\.acknowledge) == [run.arrival.tag.message])
         #expect(worker.core.running.isEmpty)
         let done = worker.at(1, .published(batch, lane, [.confirmed], isOpen: true))
         guard case .conclude(let concluded)? = done.first else {
             Issue.record("\(done)")
             return
         }
-        #expect(concluded.map(\.acknowledge) == [run.arrival.tag])
+        #expect(concluded.map(\.acknowledge) == [run.arrival.tag.message])
     }
 
     @Test("A redelivery over a new connection replaces the lost delivery; other messages with the same key are repeats")
@@ -75,7 +75,7 @@ struct WorkerCoreTests {
         #expect(batch.map(\.tag) == [other.tag])
         _ = worker.at(2, .ended(run, .succeeded(output: "1")))
         let back = worker.at(2, .answered(.completed([CompletionResult(run, .requeue)]))).requeued
-        #expect(back == [again.tag])
+        #expect(back.map(DeliveryTag.message) == [again.tag])
     }
 
     @Test(
@@ -91,7 +91,7 @@ struct WorkerCoreTests {
         #expect(worker.core.lease.owner == nil)
         // Other workers can get the job before its outcome is written. This worker begins no new epoch while the job still runs.
         let ended = worker.at(25, .ended(run, .failed(JobFailure(.transient, code: "cancelled", message: ""))))
-        #expect(ended.requeued == [run.arrival.tag])
+        #expect(ended.requeued.map(DeliveryTag.message) == [run.arrival.tag])
         #expect(!ended.requests.contains { if case .beginEpoch = $0 { true } else { false } })
         let written = worker.at(26, .answered(.completed([CompletionResult(run, .requeue)])))
         #expect(written.requests.contains { if case .beginEpoch = $0 { true } else { false } })
@@ -152,7 +152,7 @@ struct WorkerCoreTests {
         _ = worker.at(24, .tick)
         let actions = worker.at(25, .claimed(batch, owner))
         #expect(actions.runs.isEmpty)
-        #expect(actions.requeued == batch.map(\.tag))
+        #expect(actions.requeued == batch.compactMap(\.tag.message))
         guard case .complete(let settledRuns)? = actions.requests.first else {
             Issue.record("\(actions)")
             return
@@ -222,7 +222,7 @@ struct WorkerCoreTests {
         let run = try #require(try worker.run(["k"]).first)
         _ = worker.at(1, .ended(run, .succeeded(output: "1")))
         #expect(worker.at(23, .tick).requeued.isEmpty)
-        #expect(worker.at(24, .tick).requeued == [run.arrival.tag])
+        #expect(worker.at(24, .tick).requeued.map(DeliveryTag.message) == [run.arrival.tag])
     }
 
     @Test("A worker accepts no messages while a job waits to run alone; if that is impossible, the job is released")

@@ -58,8 +58,8 @@ with stored as materialized (
 )
 select cardinality(gaia.admit(subsystem, keys)) as admitted
 from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) s
--- The backlog is locked last.
-where (select count(*) from noted) + (select count(*) from erased) >= 0;
+-- The backlog is locked last. Other workers hold that lock for longer than `SQL.impatient` allows.
+where (select count(*) from noted) + (select count(*) from erased) >= 0 and (select set_config('lock_timeout', '1s', true)) is not null;
 
 -- name: commitLazily
 -- This transaction does not wait for the disk. If a crash loses a pick or a settlement, gaia.sweep_backlog repairs that.
@@ -83,7 +83,9 @@ order by b.taken_at, b.priority desc, b.turn;
 
 -- name: settleJobs
 -- $1 subsystem, $2 keys, $3 when they were taken, $4 whether their results are published, $5 pause in ms or null
-select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, $5::int8 * interval '1 millisecond')::text as nothing;
+select gaia.settle($1, $2::text[], $3::timestamptz[], $4::bool, $5::int8 * interval '1 millisecond')::text as nothing,
+    -- Idle workers must learn when the pause ends.
+    (select pg_notify('gaia_backlog', $1)::text where $5::int8 is not null) as notified;
 
 -- name: backlogStates
 -- $1 subsystems

@@ -18,9 +18,11 @@ package struct FinishedDelivery: Sendable {
     package let isNew: Bool
 }
 
-/// Deliveries that have a slot and wait for the ledger.
+/// Deliveries that wait for the ledger.
 package struct Claiming: Sendable {
     var claims: Batcher<Arrival>
+    /// Messages for the backlog. They need no slot.
+    var stores: Batcher<Arrival>
     /// Repeats of jobs that already run in this worker.
     var repeats = Batcher<Arrival>()
     var holds = Batcher<Arrival>()
@@ -40,6 +42,7 @@ package struct Claiming: Sendable {
 
     init(now: ContinuousClock.Instant) {
         claims = Batcher(batchMax: BatchLimit.claim, pacedFrom: now)
+        stores = Batcher(batchMax: BatchLimit.store, pacedFrom: now)
         lastAnswerAt = now
     }
 
@@ -56,7 +59,7 @@ package struct Claiming: Sendable {
 
     var isIdle: Bool {
         claims.isEmpty && repeats.isEmpty && holds.isEmpty && finished.isEmpty && suspects.isEmpty
-            && unconfirmed.isEmpty
+            && unconfirmed.isEmpty && stores.isEmpty
     }
 
     /// The first time after `now` at which a stage here, or the `other` stage, can start its next batch. Called after each event.
@@ -69,6 +72,7 @@ package struct Claiming: Sendable {
         }
         consider(other)
         consider(claims.wakeAt)
+        consider(stores.wakeAt)
         consider(repeats.wakeAt)
         consider(holds.wakeAt)
         consider(finished.wakeAt)
@@ -82,9 +86,11 @@ extension WorkerCore {
     /// Starts the next batches of claims and of everything related to them.
     mutating func claim() {
         runAlone()
+        askBacklogs()
         startClaims()
         if let owner = lease.owner, !lease.isUncertain {
             if let batch = claiming.claims.next(at: now) { ask(.claim(batch, owner)) }
+            if let batch = claiming.stores.next(at: now) { ask(.store(batch, owner)) }
             if let batch = claiming.repeats.next(at: now) { ask(.classify(batch, owner)) }
             if !database.isUnreachable, let batch = claiming.unconfirmed.next(at: now) { ask(.disown(batch, owner)) }
         }
@@ -102,7 +108,13 @@ extension WorkerCore {
             switch running.match(arrival) {
             case .adopted: intake.release(arrival.identity.subsystem)
             case .duplicate: claiming.repeats.add(arrival)
-            case .none where pauses.isPaused(type: arrival.job.type): claiming.holds.add(arrival)
+            case .none where pauses.isPaused(type: arrival.job.type):
+                if arrival.tag.message != nil {
+                    claiming.holds.add(arrival)
+                } else {
+                    intake.release(arrival.identity.subsystem)
+                    requeue([arrival])
+                }
             case .none: claiming.claims.add(arrival)
             }
         }
@@ -123,7 +135,7 @@ extension WorkerCore {
 
     // MARK: Responses
 
-    mutating func claimed(_ batch: [Arrival], _ answers: [ClaimAnswer], _ owner: WorkerEpoch) {
+    mutating func claimed(_ batch: [Arrival], _ answers: [ClaimAnswer], _ owner: WorkerEpoch, haveSlots: Bool = true) {
         var runs: [Run] = []
         var again: [Arrival] = []
         var parked: [Arrival] = []
@@ -137,7 +149,7 @@ extension WorkerCore {
                 }
                 continue
             }
-            intake.release(arrival.identity.subsystem)
+            if haveSlots { intake.release(arrival.identity.subsystem) }
             switch answer {
             case .claimed: break
             // Crash table: "after completion, before or while publishing the result", "before the acknowledgement".
@@ -156,10 +168,7 @@ extension WorkerCore {
                     "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type or payload. "
                         + "This job was not run: publish it again with a new key")
             case .needsFairMode:
-                refuse(
-                    arrival, .malformed,
-                    "a job with a priority or a group needs the mode fair; to switch: "
-                        + "gaia subsystem set \(arrival.identity.subsystem) --mode fair")
+                refuse(arrival, .malformed, arrival.job.modeRefusal)
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
             case .again: again.append(arrival)
@@ -169,19 +178,21 @@ extension WorkerCore {
             }
         }
         if !runs.isEmpty { actions.append(.run(runs)) }
-        if !parked.isEmpty { actions.append(.acknowledge(parked.map(\.tag))) }
+        let messages = parked.compactMap(\.tag.message)
+        if !messages.isEmpty { actions.append(.acknowledge(messages)) }
+        requeue(parked.filter { $0.tag.message == nil })
         // Wait a little: some of these jobs cannot be claimed yet, and retrying at once would keep the database busy.
         intake.postpone(again, until: now + .milliseconds(100))
     }
 
     private mutating func refuse(_ arrival: Arrival, _ reason: Rejection.Reason, _ why: String) {
-        refusals.add(RejectedDelivery(arrival.whole, Rejection(reason, why)))
+        refusals.add(RejectedDelivery(arrival.whole, Rejection(reason, why), tag: arrival.tag))
     }
 
     mutating func held(_ batch: [Arrival], _ held: Set<JobIdentity>) {
         let kept = batch.filter { held.contains($0.identity) }
         for arrival in kept { intake.release(arrival.identity.subsystem) }
-        if !kept.isEmpty { actions.append(.acknowledge(kept.map(\.tag))) }
+        if !kept.isEmpty { actions.append(.acknowledge(kept.compactMap(\.tag.message))) }
         // The others already run or have finished. Classifying them tells which.
         claiming.repeats.add(contentsOf: batch.filter { !held.contains($0.identity) })
     }
@@ -231,7 +242,7 @@ extension WorkerCore {
         // One message that the ledger does not accept must not block the others of its batch.
         if batch.count > 1 { return claiming[keyPath: stage].halve(batch) }
         claiming[keyPath: stage].done(at: now)
-        intake.release(batch[0].identity.subsystem)
+        if stage != \Claiming.stores { intake.release(batch[0].identity.subsystem) }
         if let reason = failure.invalidData {
             refuse(batch[0], .malformed, "this message cannot be stored in the ledger: \(reason)")
         } else {
@@ -246,9 +257,8 @@ extension WorkerCore {
         let unconfirmed = claiming.claims.removeAll()
         let all = unconfirmed + claiming.repeats.removeAll() + claiming.holds.removeAll()
         for arrival in all { intake.release(arrival.identity.subsystem) }
-        requeue(all + claiming.finished.removeAll().map(\.arrival))
-        let refused = refusals.removeAll()
-        if !refused.isEmpty { actions.append(.requeue(refused.map(\.delivery.tag))) }
+        requeue(all + claiming.stores.removeAll() + claiming.finished.removeAll().map(\.arrival))
+        requeue(refusals.removeAll().map(\.tag))
         // Without a lease, or when the lease is released, other workers can claim these jobs anyway.
         if lease.owner != nil, !isDraining { claiming.unconfirmed.add(contentsOf: unconfirmed.map(\.identity)) }
     }
@@ -258,9 +268,8 @@ extension WorkerCore {
     /// How long jobs have waited although the worker should have claimed them; nil while claims make progress.
     package func stall(at now: Instant) -> Duration? {
         guard !isDraining, !claiming.isAlone, claiming.suspects.isEmpty else { return nil }
-        let open = [
-            claiming.claims.since, claiming.repeats.since, claiming.holds.since, claiming.lockedSince(at: now),
-        ].compactMap(\.self).min()
+        let stages = [claiming.claims, claiming.stores, claiming.repeats, claiming.holds].map(\.since)
+        let open = (stages + picking.lanes.map(\.since) + [claiming.lockedSince(at: now)]).compactMap(\.self).min()
         guard let since = open ?? intake.claimableSince.map({ max($0, claiming.lastAnswerAt) }),
             now - since >= Claiming.stallLimit
         else { return nil }

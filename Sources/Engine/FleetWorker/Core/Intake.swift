@@ -5,16 +5,20 @@ package struct Intake: Sendable {
     private struct Lane {
         var free: Int
         var isPaused = false
+        /// Jobs from the backlog. They were picked for free slots, so they come first.
+        var picked: [Arrival] = []
+        /// Whether waiting messages get the next free slots. They take turns with picks, so neither starves the other.
+        var isTurnOfMessages = false
         var urgent: [Arrival] = []
         var normal: [Arrival] = []
         /// Slots given out while both urgent and normal jobs waited. Each ``normalShare`` of them earn a normal job a slot.
         var normalCredit = 0
 
-        var waiting: Int { urgent.count + normal.count }
+        var waiting: Int { picked.count + urgent.count + normal.count }
 
         mutating func removeAll() -> [Arrival] {
-            defer { (urgent, normal) = ([], []) }
-            return urgent + normal
+            defer { (picked, urgent, normal) = ([], [], []) }
+            return picked + urgent + normal
         }
 
         mutating func removeAll(where isGone: (Arrival) -> Bool) {
@@ -44,11 +48,12 @@ package struct Intake: Sendable {
 
     /// - Returns: the deliveries that were not accepted, because their subsystem is paused.
     package mutating func arrive(_ arrivals: [Arrival]) -> [Arrival] {
-        if let newest = arrivals.map(\.tag.generation).max(), newest > generation {
+        if let newest = arrivals.compactMap(\.tag.message?.generation).max(), newest > generation {
             generation = newest
             // The old connection is lost, so the broker redelivers these messages.
-            for name in order { lanes[name]?.removeAll { $0.tag.generation < newest } }
-            postponed.removeAll { $0.tag.generation < newest }
+            let isLost = { (arrival: Arrival) in arrival.tag.message.map { $0.generation < newest } ?? false }
+            for name in order { lanes[name]?.removeAll(where: isLost) }
+            postponed.removeAll(where: isLost)
         }
         var refused: [Arrival] = []
         for arrival in arrivals {
@@ -58,6 +63,8 @@ package struct Intake: Sendable {
             }
             if isPaused {
                 refused.append(arrival)
+            } else if arrival.tag.message == nil {
+                lanes[subsystem]?.picked.append(arrival)
             } else if arrival.job.isUrgent {
                 lanes[subsystem]?.urgent.append(arrival)
             } else {
@@ -78,6 +85,25 @@ package struct Intake: Sendable {
     /// Frees slots. A negative count removes slots; running jobs keep theirs until they end.
     package mutating func release(_ subsystem: String, _ count: Int = 1) { lanes[subsystem]?.free += count }
 
+    /// How many slots a pick can fill now.
+    func roomForPick(_ subsystem: String) -> Int {
+        guard let lane = lanes[subsystem], lane.picked.isEmpty, lane.waiting == 0 || !lane.isTurnOfMessages else { return 0 }
+        return lane.free
+    }
+
+    /// Keeps slots from messages until a pick is answered.
+    mutating func reserveForPick(_ subsystem: String, _ count: Int) {
+        lanes[subsystem]?.free -= count
+        lanes[subsystem]?.isTurnOfMessages = true
+    }
+
+    /// Removes and returns the waiting deliveries of a subsystem that came from the broker.
+    mutating func removeMessages(of subsystem: String) -> [Arrival] {
+        guard let lane = lanes[subsystem] else { return [] }
+        lanes[subsystem]?.removeAll { _ in true }
+        return lane.urgent + lane.normal
+    }
+
     package func loads(_ slots: [String: Int]) -> [String: SlotShares.Load] {
         var loads: [String: SlotShares.Load] = [:]
         for (name, lane) in lanes {
@@ -88,7 +114,7 @@ package struct Intake: Sendable {
 
     /// Since when the oldest delivery has waited although a slot is free for it; nil if there is none.
     package var claimableSince: ContinuousClock.Instant? {
-        lanes.values.filter { $0.free > 0 }.flatMap { [$0.urgent.first, $0.normal.first] }
+        lanes.values.filter { $0.free > 0 }.flatMap { [$0.picked.first, $0.urgent.first, $0.normal.first] }
             .compactMap { $0?.delivered }.min()
     }
 
@@ -99,14 +125,14 @@ package struct Intake: Sendable {
     /// Removes and returns postponed deliveries that are due.
     mutating func due(at now: ContinuousClock.Instant) -> [Arrival] { postponed.due(at: now) }
 
-    var all: [Arrival] { lanes.values.flatMap { $0.urgent + $0.normal } + postponed.items }
+    var all: [Arrival] { lanes.values.flatMap { $0.picked + $0.urgent + $0.normal } + postponed.items }
 
     /// - Returns: all waiting deliveries.
     package mutating func removeAll() -> [Arrival] {
         order.flatMap { lanes[$0]?.removeAll() ?? [] } + postponed.removeAll()
     }
 
-    /// Takes up to `limit` deliveries from lanes with free slots: urgent ones first, then in order of arrival. Of several with
+    /// Takes up to `limit` deliveries from lanes with free slots: picked and urgent ones first, then in order of arrival. Of several with
     /// the same key it takes only the first, because a statement can name a row only once. The others wait for the next batch.
     package mutating func take(atMost limit: Int) -> [Arrival] {
         var batch: [Arrival] = []
@@ -114,6 +140,9 @@ package struct Intake: Sendable {
         first = order.isEmpty ? 0 : (first + 1) % order.count
         for name in order[first...] + order[..<first] {
             guard var lane = lanes[name], lane.free > 0, lane.waiting > 0 else { continue }
+            let start = batch.count
+            Self.move(&lane.picked, to: &batch, atMost: min(lane.free, limit - start), &names)
+            lane.free -= batch.count - start
             let room = min(lane.free, limit - batch.count)
             // Counted over several batches, since slots mostly become free one at a time.
             if !lane.normal.isEmpty, !lane.urgent.isEmpty { lane.normalCredit += min(room, lane.waiting) }
@@ -127,6 +156,7 @@ package struct Intake: Sendable {
             // Room that normal jobs did not use.
             Self.move(&lane.urgent, to: &batch, atMost: room - (batch.count - before), &names)
             lane.free -= batch.count - before
+            if batch.count > before { lane.isTurnOfMessages = false }
             if lane.normal.isEmpty { lane.normalCredit = 0 }
             lanes[name] = lane
         }

@@ -20,6 +20,9 @@ extension WorkerCore {
         case claim([Arrival], WorkerEpoch)
         /// Find out what to do with repeats of jobs that already run in this worker.
         case classify([Arrival], WorkerEpoch)
+        /// Put these messages into the backlog, in this order. Several can have the same key.
+        case store([Arrival], WorkerEpoch)
+        case backlog(BacklogRequest)
         /// Keep jobs of a paused type in the database.
         case hold([Arrival])
         /// Record that this job is about to run alone.
@@ -39,6 +42,9 @@ extension WorkerCore {
     package enum Response: Sendable {
         /// The response to `claim`, and with `isRepeat` to `classify`.
         case claims([Arrival], [ClaimAnswer], WorkerEpoch, isRepeat: Bool)
+        case stored([Arrival], [ClaimAnswer], WorkerEpoch)
+        /// The jobs that were picked, those that their handlers cannot parse, and how long until a pick can find more.
+        case picked(BacklogRequest, [Arrival], refused: [RejectedDelivery], wait: Duration?)
         /// The jobs of the request, and which of them the database keeps now.
         case held([Arrival], Set<JobIdentity>)
         /// Whether this worker still owns the job.
@@ -63,6 +69,12 @@ extension WorkerCore {
             if isRepeat { claiming.repeats.done(at: now) } else { claiming.claims.done(at: now) }
             (claiming.lastAnswerAt, claiming.locked) = (now, nil)
             claimed(batch, answers, owner)
+        case .stored(let batch, let answers, let owner):
+            claiming.stores.done(at: now)
+            claiming.locked = nil
+            claimed(batch, answers, owner, haveSlots: false)
+            for subsystem in Set(batch.map(\.identity.subsystem)) { expectJobs(of: subsystem) }
+        case .picked(let request, let arrivals, let refused, let wait): picked(request, arrivals, refused, wait: wait)
         case .held(let batch, let held):
             claiming.holds.done(at: now)
             self.held(batch, held)
@@ -74,6 +86,9 @@ extension WorkerCore {
             publishing.add(publications)
         case .refused(let publication):
             refusals.done(at: now)
+            if publication.isParked, let subsystem = publication.taken?.identity.subsystem {
+                picking[subsystem]?.parkedUntil = now + Picking.parkingPauseMax
+            }
             publishing.add([publication])
         case .completed(let batch):
             settledRuns.done(at: now)
@@ -90,6 +105,8 @@ extension WorkerCore {
         switch request {
         case .claim(let batch, _): claimFailed(batch, failure, \.claims)
         case .classify(let batch, _): claimFailed(batch, failure, \.repeats)
+        case .store(let batch, _): claimFailed(batch, failure, \.stores)
+        case .backlog(let request): backlogFailed(request)
         case .hold(let batch): claimFailed(batch, failure, \.holds)
         case .runAlone(let suspect):
             if failure.invalidData == nil, suspect.owner == lease.owner {

@@ -13,6 +13,10 @@ package struct Publication: Sendable {
     /// Replies and events. The required messages have the same facts, so these are dropped if the broker refuses them for long.
     package var bestEffort: [AMQPMessage] = []
     package var acknowledge: AMQPDeliveryTag?
+    /// The same for a picked job.
+    package var taken: BacklogDelivery?
+    /// Whether that job was parked for a worker of another release.
+    package var isParked = false
     /// Whether the required message is the delivery itself, which is moved to `gaia.dead` or `gaia.parked`.
     package var isDeadLetter = false
     /// Whether a required message is not tried again: it is too large, or `gaia.dead` has refused it.
@@ -26,9 +30,12 @@ package struct Publication: Sendable {
 
     package init() {}
 
+    /// Names the delivery to acknowledge.
+    package mutating func settle(_ tag: DeliveryTag?) { (acknowledge, taken) = (tag?.message, tag?.backlog) }
+
     package var isDone: Bool { required.isEmpty && bestEffort.isEmpty }
     /// Whether it has only events. They are published once, whatever the outcome.
-    var hasOnlyEvents: Bool { required.isEmpty && acknowledge == nil && settledRun == nil && waiters.isEmpty }
+    var hasOnlyEvents: Bool { required.isEmpty && acknowledge == nil && taken == nil && settledRun == nil && waiters.isEmpty }
 
     /// Removes messages that were confirmed, and best-effort messages that the broker keeps refusing.
     ///

@@ -36,7 +36,7 @@ package struct RunningJobs: Sendable {
         package let run: Run
         /// The delivery to acknowledge. It changes if the connection was lost and the broker redelivered the message. Nil if the
         /// message was already returned to the broker.
-        var tag: AMQPDeliveryTag?
+        var tag: DeliveryTag?
         package var interruption: Interruption?
         var interruptedAt: ContinuousClock.Instant?
         /// Whether its outcome is decided. It waits to be written to the ledger.
@@ -90,7 +90,8 @@ package struct RunningJobs: Sendable {
         guard let index = entries.index(forKey: arrival.identity) else { return .none }
         let entry = entries.values[index]
         let first = entry.run.arrival
-        if entry.tag.map({ $0.generation < arrival.tag.generation }) ?? true, arrival.delivery.redelivered,
+        guard let tag = arrival.tag.message, entry.tag?.backlog == nil else { return .duplicate }
+        if entry.tag?.message.map({ $0.generation < tag.generation }) ?? true, arrival.delivery.redelivered,
             ExactText(first.payload) == ExactText(arrival.payload), first.job.type == arrival.job.type,
             // A repeat that another worker returned is also marked as redelivered. But it expects its own reply.
             first.job.replyTo.map(ExactText.init) == arrival.job.replyTo.map(ExactText.init),
@@ -119,10 +120,12 @@ package struct RunningJobs: Sendable {
         return entries.values[index]
     }
 
-    /// Removes the delivery of a job, to return the message before the outcome is written.
+    /// Removes the delivery of a job, to return the message before the outcome is written. A picked job keeps its delivery: the
+    /// leader returns that when the epoch has ended.
     mutating func takeTag(of identity: JobIdentity) -> AMQPDeliveryTag? {
-        defer { entries[identity]?.tag = nil }
-        return entries[identity]?.tag
+        guard let tag = entries[identity]?.tag?.message else { return nil }
+        entries[identity]?.tag = nil
+        return tag
     }
 
     /// Removes the deliveries of all jobs whose outcomes are decided but not written yet.
@@ -133,7 +136,7 @@ package struct RunningJobs: Sendable {
     /// Removes a job after the ledger has stored or rejected its outcome.
     ///
     /// - Returns: the delivery to settle. It may have changed since the job was claimed.
-    mutating func remove(_ run: Run) -> AMQPDeliveryTag? {
+    mutating func remove(_ run: Run) -> DeliveryTag? {
         guard let index = entries.index(forKey: run.identity), entries.values[index].run === run else { return nil }
         return entries.remove(at: index).value.tag
     }

@@ -3,13 +3,21 @@ import FleetBroker
 import FleetModel
 import FleetStore
 
-/// A message that no handler can run, with the reason.
+/// A message or a picked job that no handler can run, with the reason.
 package struct RejectedDelivery: Sendable {
     package let delivery: AMQPDelivery
     package let rejection: Rejection
+    package let tag: DeliveryTag
+    /// How long a picked job has been in the backlog.
+    var age = Duration.zero
 
-    package init(_ delivery: AMQPDelivery, _ rejection: Rejection) {
-        (self.delivery, self.rejection) = (delivery, rejection)
+    package init(_ delivery: AMQPDelivery, _ rejection: Rejection, tag: DeliveryTag? = nil) {
+        (self.delivery, self.rejection, self.tag) = (delivery, rejection, tag ?? .message(delivery.tag))
+    }
+
+    package init(_ taken: TakenJob, _ rejection: Rejection) {
+        self.init(AMQPDelivery(describing: taken.job), rejection, tag: .backlog(taken.delivery))
+        age = taken.age
     }
 }
 
@@ -70,7 +78,7 @@ extension WorkerCore {
     /// Crash table: "during the completion's COMMIT". The delivery is not acknowledged yet. If the worker dies, the next delivery
     /// finds the job finished, or runs it.
     mutating func completed(_ batch: [CompletionResult]) {
-        var back: [AMQPDeliveryTag] = []
+        var back: [DeliveryTag] = []
         var publications: [Publication] = []
         publications.reserveCapacity(batch.count)
         for completed in batch {
@@ -78,11 +86,11 @@ extension WorkerCore {
             switch completed.verdict {
             case .requeue: if let tag { back.append(tag) }
             case .publish(var publication):
-                publication.acknowledge = tag
+                publication.settle(tag)
                 publications.append(publication)
             }
         }
-        if !back.isEmpty { actions.append(.requeue(back)) }
+        requeue(back)
         publishing.add(publications)
     }
 
@@ -93,9 +101,9 @@ extension WorkerCore {
         if case .discard = settled.settlement {
             guard let tag = running.remove(run) else { return }
             var delivery = run.arrival.whole
-            delivery.tag = tag
+            delivery.tag = tag.message ?? delivery.tag
             let why = "the outcome of this job cannot be stored in the ledger: \(reason)"
-            refusals.add(RejectedDelivery(delivery, Rejection(.malformed, why)))
+            refusals.add(RejectedDelivery(delivery, Rejection(.malformed, why), tag: tag))
         } else {
             let failure = JobFailure(.permanent, code: "output.unstorable", message: reason)
             settledRuns.add(SettledRun(run: run, ended: settled.ended, settlement: .discard(failure)))

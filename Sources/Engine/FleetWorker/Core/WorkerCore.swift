@@ -21,6 +21,7 @@ import FleetStore
 /// | `WorkerCore` | which part handles an event; how the worker stops | |
 /// | `Lease`, `DatabaseReachability` | whether jobs can be claimed and run | hangs past its lease; cannot reach the database |
 /// | `Intake`, `SlotShares` | which messages get a slot | |
+/// | `Picking` | which messages go into the backlog; when jobs are picked from it, and settled | |
 /// | `Claiming` | what each answer to a claim means | dies before or after its claim, or again and again because of one job |
 /// | `RunningJobs` | which handlers run, and which are cancelled | |
 /// | `Settling` | what is recorded when a handler ends | dies while a completion commits |
@@ -36,6 +37,8 @@ package struct WorkerCore: Sendable {
     package struct Settings: Sendable {
         /// The number of slots of each subsystem.
         package var slots: [String: Int]
+        /// The types that the worker picks from the backlog of each subsystem.
+        package var types: [String: [JobType]] = [:]
         /// Subsystems whose slots are not lent.
         package var fixed: Set<String> = []
         package var lendsSlots = true
@@ -77,6 +80,10 @@ package struct WorkerCore: Sendable {
         case disowned([Run])
         /// These types and subsystems are paused now, and no others.
         case paused(Pauses)
+        /// What the ledger says about the backlogs of these subsystems.
+        case backlogs([String: BacklogState])
+        /// The ledger has notified that a pick in this subsystem can find more.
+        case backlogChanged(String)
         /// Somebody runs `gaia top`: report the load soon.
         case reportRequested
         /// The ledger refused a write because this epoch has ended.
@@ -132,6 +139,7 @@ package struct WorkerCore: Sendable {
     private var overrunAt: Instant?
     private var tickAt: Instant?
     private var wasAcceptingJobs = true
+    private var couldClaim = true
     var random: SplitMix64
     var actions: [Action] = []
 
@@ -142,6 +150,7 @@ package struct WorkerCore: Sendable {
     package private(set) var pauses = Pauses()
     package var running = RunningJobs()
     package internal(set) var claiming: Claiming
+    var picking: Picking
     var refusals = Batcher<RejectedDelivery>(batchMax: 1)
     var settledRuns: Batcher<SettledRun>
     package internal(set) var publishing = Publishing()
@@ -159,6 +168,7 @@ package struct WorkerCore: Sendable {
         intake = Intake(slots: settings.slots)
         shares = SlotShares(declared: settings.slots, fixed: settings.fixed)
         claiming = Claiming(now: now)
+        picking = Picking(subsystems: settings.slots.keys.sorted())
         settledRuns = Batcher(batchMax: BatchLimit.completion, pacedFrom: now)
         random = SplitMix64(seed: seed)
     }
@@ -203,6 +213,7 @@ package struct WorkerCore: Sendable {
             handleFailure(of: request, failure)
         case .published(let batch, let lane, let outcomes, let isOpen):
             let (done, flawed) = publishing.published(batch, lane, outcomes, isOpen: isOpen, at: now, using: &random)
+            for case let taken? in done.lazy.map(\.taken) { picking.settle(taken, isPublished: true) }
             if !done.isEmpty { actions.append(.conclude(done)) }
             if !flawed.isEmpty { actions.append(.deadLetter(flawed)) }
         case .concluded(let count): publishing.concluded(count)
@@ -216,6 +227,8 @@ package struct WorkerCore: Sendable {
             let interrupted = running.interrupt(runs, at: now)
             if !interrupted.isEmpty { actions.append(.cancel(interrupted)) }
         case .paused(let pauses): pause(pauses)
+        case .backlogs(let states): follow(states)
+        case .backlogChanged(let subsystem): expectJobs(of: subsystem)
         case .reportRequested: lease.renewSoon(at: now)
         case .fenced(let owner): lease.markUncertain(owner, at: now)
         case .stop(let immediately): stop(immediately: immediately)
@@ -251,23 +264,26 @@ package struct WorkerCore: Sendable {
 
     /// Starts every stage that can start now.
     private mutating func advance() {
-        if isAcceptingJobs != wasAcceptingJobs {
-            wasAcceptingJobs.toggle()
+        if isAcceptingJobs != wasAcceptingJobs || canClaim != couldClaim {
+            (wasAcceptingJobs, couldClaim) = (isAcceptingJobs, canClaim)
             for subsystem in settings.slots.keys.sorted() { consume(subsystem) }
             if !isAcceptingJobs { requeue(intake.removeAll()) }
+            if !canClaim { requeue(claiming.stores.removeAll()) }
         }
         arrive(intake.due(at: now))
         if let request = lease.request(at: now, isIdle: running.isIdle) { ask(request) }
         claim()
+        // Claims can return picked jobs.
+        askBacklogs()
         if let batch = refusals.next(at: now) { ask(.refuse(batch[0])) }
         if let batch = settledRuns.next(at: now) { ask(.complete(batch)) }
         while let (batch, lane) = publishing.next(at: now) { actions.append(.publish(batch, lane)) }
         leaveIfDrained()
         // Ask for a tick only for a later time. A stage that is due already waits for something else.
-        guard let wake = claiming.wake(after: now, settledRuns.wakeAt), tickAt.map({ $0 <= now || wake < $0 }) ?? true
-        else {
-            return
-        }
+        var wake = claiming.wake(after: now, settledRuns.wakeAt)
+        // The regular ticks bring a later pick closer.
+        if let pick = picking.wake(after: now), pick <= now + settings.sweep { wake = min(wake ?? pick, pick) }
+        guard let wake, tickAt.map({ $0 <= now || wake < $0 }) ?? true else { return }
         tickAt = wake
         actions.append(.tick(at: wake))
     }
@@ -285,13 +301,27 @@ package struct WorkerCore: Sendable {
     /// Whether this worker accepts messages. While a job runs alone, or waits to, other workers should get them.
     var isAcceptingJobs: Bool { canClaim && claiming.suspects.isEmpty && !claiming.isAlone }
 
-    mutating func arrive(_ arrivals: [Arrival]) { requeue(isAcceptingJobs ? intake.arrive(arrivals) : arrivals) }
-
-    mutating func requeue(_ arrivals: [Arrival]) {
-        if !arrivals.isEmpty { actions.append(.requeue(arrivals.map(\.tag))) }
+    mutating func arrive(_ arrivals: [Arrival]) {
+        var others = arrivals
+        if canClaim, arrivals.contains(where: { isForBacklog($0) }) {
+            others = arrivals.filter { !isForBacklog($0) }
+            let stored = arrivals.filter { isForBacklog($0) }
+            claiming.stores.add(contentsOf: stored)
+        }
+        requeue(isAcceptingJobs ? intake.arrive(others) : others)
     }
 
-    private mutating func consume(_ subsystem: String) {
+    mutating func requeue(_ arrivals: [Arrival]) { requeue(arrivals.map(\.tag)) }
+
+    mutating func requeue(_ tags: [DeliveryTag]) {
+        for case .backlog(let delivery) in tags { picking.settle(delivery, isPublished: false) }
+        let messages = tags.compactMap(\.message)
+        if !messages.isEmpty { actions.append(.requeue(messages)) }
+    }
+
+    mutating func consume(_ subsystem: String) {
+        // A flood must leave the broker fast, whatever the slots do. Only in the backlog can other jobs overtake it.
+        if picking.isUsed(subsystem) { return actions.append(.consume(subsystem, slots: canClaim ? BatchLimit.store : 0)) }
         let isPaused = pauses.stopsQueues(of: subsystem) || !isAcceptingJobs
         actions.append(.consume(subsystem, slots: isPaused ? 0 : shares.slots[subsystem] ?? 0))
     }
@@ -311,7 +341,13 @@ package struct WorkerCore: Sendable {
         shareAt = now + Self.sharingInterval
         guard settings.lendsSlots, settings.slots.count > 1 else { return }
         let before = shares.slots
-        for subsystem in shares.tick(intake.loads(before)).sorted() {
+        var loads = intake.loads(before)
+        // The worker does not know how many jobs wait in a backlog. It asks for as many slots again as it has.
+        for lane in picking.lanes where lane.isDue(at: now) {
+            guard let slots = before[lane.subsystem], let busy = loads[lane.subsystem]?.busy, busy >= slots else { continue }
+            loads[lane.subsystem]?.waiting += max(slots, 1)
+        }
+        for subsystem in shares.tick(loads).sorted() {
             intake.release(subsystem, (shares.slots[subsystem] ?? 0) - (before[subsystem] ?? 0))
             consume(subsystem)
         }
@@ -353,7 +389,7 @@ package struct WorkerCore: Sendable {
 
     private mutating func leaveIfDrained() {
         guard case .draining(_, let giveUpAt) = phase, running.isEmpty, claiming.isIdle, refusals.isEmpty,
-            settledRuns.isEmpty, publishing.isEmpty
+            settledRuns.isEmpty, publishing.isEmpty, picking.isIdle
         else { return }
         guard let owner = lease.end() else { return end(.drained) }
         phase = .leaving(giveUpAt: min(giveUpAt, now + .seconds(3)))
@@ -369,7 +405,9 @@ package struct WorkerCore: Sendable {
     package var deliveriesInProgress: Int { running.entries.count + claiming.suspects.total + publishing.total }
 
     /// The jobs whose messages this worker holds without a claim.
-    package var unclaimed: [JobIdentity] { (intake.all + claiming.claims.items + claiming.holds.items).map(\.identity) }
+    package var unclaimed: [JobIdentity] {
+        (intake.all + claiming.claims.items + claiming.stores.items + claiming.holds.items).map(\.identity)
+    }
 
     /// Which of these claims, which the ledger showed at `readAt`, belong to no job here. None if a claim from that time may
     /// still wait for its answer.
