@@ -73,7 +73,11 @@ extension FleetStore {
             var seen = Set<JobIdentity>(minimumCapacity: open.count)
             var (firsts, repeats): ([Int], [Int]) = ([], [])
             for index in open {
-                if seen.insert(requests[index].job.identity).inserted { firsts.append(index) } else { repeats.append(index) }
+                if seen.insert(requests[index].job.identity).inserted {
+                    firsts.append(index)
+                } else {
+                    repeats.append(index)
+                }
             }
             for (index, answer) in zip(firsts, try await storeDistinct(firsts.map { requests[$0] }, by: owner)) {
                 answers[index] = answer

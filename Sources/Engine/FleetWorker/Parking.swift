@@ -56,7 +56,8 @@ extension Worker {
                 (publication.isParked, pause) = (true, min(max(age / 10, .seconds(1)), pause))
                 counters.count { $0.parked += 1 }
             } else {
-                let why = "no worker of another release took it within \(limit.components.seconds) s: \(refusal.rejection)"
+                let why =
+                    "no worker of another release took it within \(limit.components.seconds) s: \(refusal.rejection)"
                 refusal = RejectedDelivery(refusal.delivery, Rejection(.invalidParameters, why), tag: refusal.tag)
             }
         }

@@ -159,7 +159,8 @@ extension Worker {
     /// - Returns: nil if the message must go to `gaia.dead`.
     func end(_ refusal: RejectedDelivery) async throws -> Publication? {
         let (delivery, rejection) = (refusal.delivery, refusal.rejection)
-        guard rejection.concernsJob || refusal.tag.backlog != nil, let message = RejectedMessage(delivery, rejection) else { return nil }
+        guard rejection.concernsJob || refusal.tag.backlog != nil, let message = RejectedMessage(delivery, rejection)
+        else { return nil }
         do {
             guard let (result, isNew) = try await store.refuse(message, worker: configuration.name) else { return nil }
             let waiters = try await store.waiters(of: [message.identity])

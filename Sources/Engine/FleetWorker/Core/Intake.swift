@@ -87,7 +87,9 @@ package struct Intake: Sendable {
 
     /// How many slots a pick can fill now.
     func roomForPick(_ subsystem: String) -> Int {
-        guard let lane = lanes[subsystem], lane.picked.isEmpty, lane.waiting == 0 || !lane.isTurnOfMessages else { return 0 }
+        guard let lane = lanes[subsystem], lane.picked.isEmpty, lane.waiting == 0 || !lane.isTurnOfMessages else {
+            return 0
+        }
         return lane.free
     }
 

@@ -70,7 +70,11 @@ struct Picking: Sendable {
 
     mutating func settle(_ delivery: BacklogDelivery, isPublished: Bool) {
         guard let position = positions[delivery.identity.subsystem] else { return }
-        if isPublished { lanes[position].acknowledged.append(delivery) } else { lanes[position].returned.append(delivery) }
+        if isPublished {
+            lanes[position].acknowledged.append(delivery)
+        } else {
+            lanes[position].returned.append(delivery)
+        }
     }
 
     var isIdle: Bool { lanes.allSatisfy { !$0.isAsking && !$0.hasDeliveries } }
@@ -79,7 +83,9 @@ struct Picking: Sendable {
     func wake(after now: Instant) -> Instant? {
         var first: Instant?
         for lane in lanes where !lane.isAsking {
-            guard let time = lane.retryAt ?? lane.dueAt.map({ max($0, lane.quietUntil ?? $0) }), time > now else { continue }
+            guard let time = lane.retryAt ?? lane.dueAt.map({ max($0, lane.quietUntil ?? $0) }), time > now else {
+                continue
+            }
             first = min(first ?? time, time)
         }
         return first
@@ -117,7 +123,9 @@ extension WorkerCore {
             guard picking.lanes[index].hasDeliveries || picking.lanes[index].isDue(at: now) else { continue }
             var lane = picking.lanes[index]
             // A job whose claim is unconfirmed must be released first, or its row would stay taken.
-            guard !lane.isAsking, lane.retryAt.map({ $0 <= now }) ?? true, claiming.unconfirmed.isEmpty else { continue }
+            guard !lane.isAsking, lane.retryAt.map({ $0 <= now }) ?? true, claiming.unconfirmed.isEmpty else {
+                continue
+            }
             // The end of a job can let the next one of its group start, or make room in a limit.
             if lane.hasDeliveries { (lane.dueAt, lane.quietUntil) = (now, nil) }
             let pick = nextPick(&lane)
@@ -152,7 +160,9 @@ extension WorkerCore {
         return Pick(subsystem: lane.subsystem, types: types.map(\.name), owner: owner, id: id, wanted: wanted)
     }
 
-    mutating func picked(_ request: BacklogRequest, _ arrivals: [Arrival], _ refused: [RejectedDelivery], wait: Duration?) {
+    mutating func picked(
+        _ request: BacklogRequest, _ arrivals: [Arrival], _ refused: [RejectedDelivery], wait: Duration?
+    ) {
         guard var lane = picking[request.subsystem] else { return }
         (lane.isAsking, lane.since, lane.failures) = (false, nil, 0)
         if request.pick != nil {

@@ -35,7 +35,9 @@ package struct Publication: Sendable {
 
     package var isDone: Bool { required.isEmpty && bestEffort.isEmpty }
     /// Whether it has only events. They are published once, whatever the outcome.
-    var hasOnlyEvents: Bool { required.isEmpty && acknowledge == nil && taken == nil && settledRun == nil && waiters.isEmpty }
+    var hasOnlyEvents: Bool {
+        required.isEmpty && acknowledge == nil && taken == nil && settledRun == nil && waiters.isEmpty
+    }
 
     /// Removes messages that were confirmed, and best-effort messages that the broker keeps refusing.
     ///

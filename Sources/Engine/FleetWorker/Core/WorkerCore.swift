@@ -321,7 +321,9 @@ package struct WorkerCore: Sendable {
 
     mutating func consume(_ subsystem: String) {
         // A flood must leave the broker fast, whatever the slots do. Only in the backlog can other jobs overtake it.
-        if picking.isUsed(subsystem) { return actions.append(.consume(subsystem, slots: canClaim ? BatchLimit.store : 0)) }
+        if picking.isUsed(subsystem) {
+            return actions.append(.consume(subsystem, slots: canClaim ? BatchLimit.store : 0))
+        }
         let isPaused = pauses.stopsQueues(of: subsystem) || !isAcceptingJobs
         actions.append(.consume(subsystem, slots: isPaused ? 0 : shares.slots[subsystem] ?? 0))
     }
@@ -344,7 +346,9 @@ package struct WorkerCore: Sendable {
         var loads = intake.loads(before)
         // The worker does not know how many jobs wait in a backlog. It asks for as many slots again as it has.
         for lane in picking.lanes where lane.isDue(at: now) {
-            guard let slots = before[lane.subsystem], let busy = loads[lane.subsystem]?.busy, busy >= slots else { continue }
+            guard let slots = before[lane.subsystem], let busy = loads[lane.subsystem]?.busy, busy >= slots else {
+                continue
+            }
             loads[lane.subsystem]?.waiting += max(slots, 1)
         }
         for subsystem in shares.tick(loads).sorted() {
