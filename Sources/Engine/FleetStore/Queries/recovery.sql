@@ -212,12 +212,19 @@ from gaia.server s;
 select cause, lost_since, noticed_at from gaia.check_timeline();
 
 -- name: rechecked
--- The claims of an epoch that have a recheck. The leader adds one to each claim from before a failover or a restore.
+-- The claims of an epoch that have a recheck. The leader adds one to each claim from before a failover or a restore. Picked jobs
+-- have no message that could come back, so all are checked that have run for a while.
 -- $1 worker, $2 epoch
 select j.subsystem, j.key, j.token
 from gaia.scheduled_job a
 cross join lateral (select * from gaia.job where subsystem = a.subsystem and key = a.key offset 0) j
-where a.worker = $1 and a.epoch = $2 and j.state = 'running' and j.worker = $1 and j.epoch = $2;
+where a.worker = $1 and a.epoch = $2 and j.state = 'running' and j.worker = $1 and j.epoch = $2
+union
+select j.subsystem, j.key, j.token
+from gaia.backlog b
+cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
+where b.worker = $1 and b.taken_at not between now() - interval '5 seconds' and now()
+  and j.state = 'running' and j.worker = $1 and j.epoch = $2;
 
 -- name: abandon
 -- The worker does not run these jobs: it has completed them, and the database has lost that. Gives them to epoch 0, which never
