@@ -51,7 +51,7 @@ struct PickingTests {
         func consumed() -> Int? { take { if case .consume(_, let slots) = $0 { slots } else { nil } } }
 
         func answerPick(_ keys: [String], wait: Duration? = nil) throws {
-            let request = try #require(request())
+            let request = try #require(self.request())
             feed(.answered(.picked(request, try keys.map(picked), refused: [], wait: wait)))
         }
 
