@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: critical, vhost: gaia, queue: gaia.jobs.api, instance: r}
             exp_annotations:
               summary: "Messages wait in gaia.jobs.api, but it has no consumer"
-              description: "Start a worker, gaia web for a pull subsystem, or a dispatcher for gaia.enqueue. If one is running, check its GET /readyz?verbose."
+              description: "Start a worker, gaia web for a pull subsystem, or a dispatcher for gaia.enqueue and gaia.ordered. If one is running, check its GET /readyz?verbose."
               runbook_url: "docs/monitoring.md#gaianoconsumer"
   # GaiaUnroutable
   - interval: 1m

@@ -79,13 +79,13 @@ groups:
     rules:
       - alert: GaiaNoConsumer
         expr: |
-          rabbitmq_detailed_queue_messages_ready{queue=~"gaia\\.(jobs|enqueue).*"} > 0
+          rabbitmq_detailed_queue_messages_ready{queue=~"gaia\\.(jobs|enqueue|ordered).*"} > 0
           and on (vhost, queue, instance) rabbitmq_detailed_queue_consumers == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Messages wait in {{ $labels.queue }}, but it has no consumer"
-          description: "Start a worker, gaia web for a pull subsystem, or a dispatcher for gaia.enqueue. If one is running, check its GET /readyz?verbose."
+          description: "Start a worker, gaia web for a pull subsystem, or a dispatcher for gaia.enqueue and gaia.ordered. If one is running, check its GET /readyz?verbose."
           runbook_url: docs/monitoring.md#gaianoconsumer
       - alert: GaiaUnroutable
         expr: 'rabbitmq_detailed_queue_messages_ready{queue="gaia.unroutable"} > 0'

@@ -213,6 +213,9 @@ package struct AMQPSubscription: Sendable, Hashable {
     package var consumerTag: String?
     package var exclusive: Bool
     package var arguments: [String: AMQPValue]
+    /// For a queue with a single active consumer. The consumer does not renew this subscription when it is quiet: a delivery can
+    /// cross the cancellation, and the next consumer would get later messages meanwhile. So replace a quiet connection yourself.
+    package var keepsOrder = false
 
     package init(
         queue: String, prefetch: UInt16, consumerTag: String? = nil, exclusive: Bool = false,

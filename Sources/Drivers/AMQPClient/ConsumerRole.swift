@@ -167,7 +167,7 @@ final class ConsumerRole: LinkRole {
         lanes[lane].status = .consuming
         // Others cannot delete an exclusive queue, so it needs no renewal. If it is also auto-delete, a renewal would delete it.
         let isOwn = topology.queues.contains { $0.exclusive && $0.name == subscription.queue }
-        lanes[lane].renewAt = isOwn ? .never : .now().adding(renewInterval)
+        lanes[lane].renewAt = isOwn || subscription.keepsOrder ? .never : .now().adding(renewInterval)
         lanes[lane].prefetch = prefetch
         lanes[lane].subscribed += 1
         lanes[lane].schedule.reset()

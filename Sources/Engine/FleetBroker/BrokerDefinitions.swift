@@ -57,7 +57,7 @@ package struct BrokerDefinitions: Sendable {
             let others = added.map { $0.trimmingPrefix("gaia.").replacing(".", with: "[.]") + "|" }.joined()
             return switch self {
             case .worker: "^gaia[.]jobs[.].+$"
-            case .dispatcher: "^gaia[.](enqueue|unroutable)$"
+            case .dispatcher: "^gaia[.](enqueue|ordered|unroutable)$"
             // It erases people from dead letters.
             case .web: "^gaia[.](\(others)dead|unroutable|(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues
@@ -170,7 +170,7 @@ package struct BrokerDefinitions: Sendable {
     private static let limits: [Limit] = [
         // Without this limit, a backlog could grow until the broker's disk alarm blocks all publishers, including workers.
         Limit(
-            name: "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue)$",
+            name: "gaia-intake", pattern: "^gaia[.]((jobs|parked)[.].+|enqueue|ordered)$",
             definition: ["max-length-bytes": .number(Double(8 << 30)), "overflow": .string("reject-publish")]),
         Limit(
             name: "gaia-dead-letters", pattern: "^gaia[.](dead|unroutable)$",

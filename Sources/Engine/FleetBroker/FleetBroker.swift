@@ -8,6 +8,7 @@ import FleetModel
 /// ```
 ///  producer ──type──▶ gaia.jobs ──<subsystem>.#──▶ gaia.jobs.<subsystem> ──▶ worker
 ///       urgent.type ──▶        └─urgent.<subsystem>.#─▶ gaia.jobs.<subsystem>.high ──▶ the same worker, first
+///       ordered.type ──▶ ├─ ordered.# ──▶ gaia.ordered ──▶ dispatcher            │
 ///                        └─ unroutable ─▶ gaia.unroutable                       │
 ///                                                                               ├─▶ gaia.results  <type>.<state>
 ///  dispatcher ◀── gaia.enqueue ◀── requests (delay, batch)                      ├─▶ reply_to
@@ -33,6 +34,8 @@ package enum FleetBroker {
     package static let enqueueExchange = "gaia.enqueue"
     /// The queue of requests to the dispatcher.
     package static let enqueueQueue = "gaia.enqueue"
+    /// The queue of all jobs with a group. One dispatcher at a time reads it, so the jobs keep their order.
+    package static let orderedQueue = "gaia.ordered"
 
     /// The prefix of producers' reply queues.
     package static let replyPrefix = "gaia.reply."

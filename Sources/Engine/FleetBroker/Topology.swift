@@ -21,11 +21,13 @@ extension FleetBroker {
                 name: unroutableQueue, arguments: quorumWithHighLimit.merging(quorumWithDeadLetters) { high, _ in high }
             ),
             AMQPQueue(name: enqueueQueue, arguments: quorumWithDeadLetters),
+            AMQPQueue(name: orderedQueue, arguments: quorumInOrder),
         ]
         topology.bindings = [
             AMQPBinding(queue: enqueueQueue, exchange: enqueueExchange, routingKey: ""),
             AMQPBinding(queue: deadQueue, exchange: deadExchange, routingKey: ""),
             AMQPBinding(queue: unroutableQueue, exchange: unroutableExchange, routingKey: ""),
+            AMQPBinding(queue: orderedQueue, exchange: jobsExchange, routingKey: orderedPrefix + "#"),
         ]
         for subsystem in Set(subsystems).sorted() {
             for (queue, prefix) in [(jobsQueue(subsystem), ""), (urgentQueue(subsystem), urgentPrefix)] {
@@ -55,6 +57,12 @@ extension FleetBroker {
         "x-dead-letter-exchange": .string(deadExchange),
         "x-dead-letter-strategy": .string("at-least-once"),
         "x-overflow": .string("reject-publish"),
+    ]) { $1 }
+
+    /// Each lost connection counts for all prefetched messages. At the usual limit, the broker would dead-letter valid jobs, and
+    /// later jobs of their groups would overtake them. Without a limit, RabbitMQ 3 returns messages to the end of the queue.
+    private static let quorumInOrder: [String: AMQPValue] = quorumWithDeadLetters.merging([
+        "x-delivery-limit": .int(deadLetterDeliveryLimit), "x-single-active-consumer": .bool(true),
     ]) { $1 }
 
     /// The queue has no consumer. When a message expires, the broker publishes it to `gaia.jobs` with its routing key.

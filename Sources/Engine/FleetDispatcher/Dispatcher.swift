@@ -43,15 +43,14 @@ package final class Dispatcher: Service {
         self.configuration = configuration
         self.logger = logger
         self.onReady = onReady
-        var amqp = configuration.amqp
-        amqp.retriesFirstLogin = true
-        amqp.connectionName = "\(configuration.name) publishing"
         let topology = FleetBroker.topology(subsystems: configuration.subsystems)
-        var watched = amqp
-        if amqp.heartbeat == .zero || amqp.heartbeat > Leadership.heartbeat { watched.heartbeat = Leadership.heartbeat }
+        var watched = configuration.watchedAMQP
+        watched.connectionName = "\(configuration.name) publishing"
         publisher = AMQPPublisher(
             configuration: watched, topology: topology, logger: logger, onEvent: { [publishing] in publishing.note($0) }
         )
+        var amqp = configuration.amqp
+        amqp.retriesFirstLogin = true
         amqp.connectionName = "\(configuration.name) consuming"
         consumer = AMQPConsumer(
             configuration: amqp,
@@ -128,8 +127,11 @@ package final class Dispatcher: Service {
             logger: logger)
         let unroutable = UnroutableService(
             store: requestStore, publisher: publisher, configuration: configuration, logger: logger)
+        // It waits for no open transaction, and must not wait for a connection behind requests that do.
+        let ordered = OrderedService(
+            store: store, publisher: publisher, configuration: configuration, logger: logger)
         let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
-        let resultsDue = AsyncSignal()
+        let (resultsDue, epochEnded) = (AsyncSignal(), AsyncSignal())
         let record = self.leadership
         let more = try configuration.duties(
             DutyContext(store: store, publisher: publisher, record: record, logger: logger))
@@ -152,8 +154,8 @@ package final class Dispatcher: Service {
                     logger: logger),
                 RescueDuty(
                     store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
-                    record: record,
-                    logger: logger),
+                    epochEnded: epochEnded, record: record, logger: logger),
+                SweepDuty(store: store, wakeUp: epochEnded, record: record, logger: logger),
                 ReplayDuty(store: store),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
@@ -175,6 +177,7 @@ package final class Dispatcher: Service {
             add { await requests.run() }
             add { await requests.followTypes() }
             add { await unroutable.run() }
+            add { await ordered.run() }
             add { try await self.notifications.run() }
             add {
                 for await notification in self.notifications.notifications {

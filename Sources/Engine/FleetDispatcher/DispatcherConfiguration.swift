@@ -29,6 +29,14 @@ package struct DispatcherConfiguration: Sendable {
         self.subsystems = subsystems
     }
 
+    /// For connections whose silence holds up the whole fleet, so that both ends notice it soon.
+    var watchedAMQP: AMQPConfiguration {
+        var watched = amqp
+        watched.retriesFirstLogin = true
+        if amqp.heartbeat == .zero || amqp.heartbeat > Leadership.heartbeat { watched.heartbeat = Leadership.heartbeat }
+        return watched
+    }
+
     package subscript<Value>(dynamicMember path: WritableKeyPath<DispatcherSettings, Value>) -> Value {
         get { settings[keyPath: path] }
         set { settings[keyPath: path] = newValue }

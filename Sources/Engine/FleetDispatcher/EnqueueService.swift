@@ -19,10 +19,9 @@ import Tracing
 /// is stored safely. After a crash it is redelivered, and jobs that were already enqueued are recognised by their keys.
 final class EnqueueService: Sendable {
     private let enqueuer: Enqueuer
-    private let store: FleetStore
+    private let deadLetters: DeadLettering
     private let publisher: AMQPPublisher
     private let consumer: AMQPConsumer
-    private let name: String
     private let metrics: RequestMetrics
     private let logger: Logger
     private let done = AsyncStream.makeStream(of: Never.self)
@@ -35,12 +34,11 @@ final class EnqueueService: Sendable {
         check: JobCheck, metrics: RequestMetrics, logger: Logger
     ) {
         self.metrics = metrics
-        self.store = store
+        deadLetters = DeadLettering(store: store, publisher: publisher, name: name, logger: logger)
         enqueuer = Enqueuer(
             store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check, patience: Self.patience)
         self.publisher = publisher
         self.consumer = consumer
-        self.name = name
         self.logger = logger
     }
 
@@ -156,25 +154,6 @@ final class EnqueueService: Sendable {
 
     private func refuse(_ delivery: AMQPDelivery, _ rejection: Rejection) async {
         metrics.wasRefused()
-        var (delivery, rejection, isDropped) = (delivery, rejection, false)
-        do { isDropped = try await rejection.screen(&delivery, by: store.screen) } catch {
-            // The request must not be lost because the database is away.
-            logger.warning("an enqueue request is dead-lettered without a check for erased people: \(error)")
-        }
-        logger.notice(
-            "\(isDropped ? "dropped" : "dead-lettered") (\(rejection.reason.rawValue)): an enqueue request: \(rejection)"
-        )
-        let notices = rejection.notices(delivery, worker: name)
-        if isDropped || delivery.flaws.contains(.oversize) {
-            _ = await publisher.publish(notices)
-            return isDropped ? consumer.acknowledge([delivery.tag]) : consumer.reject([delivery.tag], requeue: false)
-        }
-        let message = rejection.deadLetter(delivery, worker: name, frameMax: publisher.frameMax)
-        switch await publisher.publish([message] + notices)[0] {
-        case .confirmed: consumer.acknowledge([delivery.tag])
-        // The broker moves the original message, as soon as gaia.dead has room.
-        case .unsendable, .refused, .returned: consumer.reject([delivery.tag], requeue: false)
-        default: consumer.reject([delivery.tag], requeue: true)
-        }
+        await deadLetters.refuse([(delivery, rejection)], of: consumer)
     }
 }

@@ -168,11 +168,6 @@ package struct Enqueuer: Sendable {
     /// Checks the payloads of these types with their own code, and not only against their schemas.
     package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
 
-    private func refusals(of documents: [JobDocument]) async -> [String?] {
-        // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
-        await known.check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? ["true"] }
-    }
-
     private typealias Entry = (line: Int, document: JobDocument)
 
     /// - Parameters:
@@ -189,7 +184,7 @@ package struct Enqueuer: Sendable {
         var dependencies = RequestDependencies(jobs.map { try? $0.get() })
         let end = ContinuousClock.now + patience
         let (refusals, unknownUpstream) = await refusals(jobs, repeats, until: end)
-        var flaws = await self.refusals(of: jobs.compactMap { try? $0.get() })[...]
+        var flaws = await known.refusals(of: jobs.compactMap { try? $0.get() })[...]
         for (index, element) in jobs.enumerated() {
             switch element {
             case .failure(let error):

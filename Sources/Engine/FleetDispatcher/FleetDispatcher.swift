@@ -6,14 +6,16 @@
 /// ```
 ///  gaia.enqueue ──▶ EnqueueService ──▶ Enqueuer ──now──▶ gaia.jobs
 ///       reply_to ◀──┘    (or HTTP) ──▶     └──later──▶ ledger, scheduled
+///  gaia.ordered ──▶ OrderedService ──▶ ledger, in the order of the queue
 ///
-///  leader (advisory lock, term) ─┬─ StageDuty      jobs due ──▶ gaia.jobs, confirmed ──▶ removed
+///  leader (advisory lock, term) ─┬─ StageDuty      jobs due ──▶ the backlog; or gaia.jobs, confirmed ──▶ removed
 ///                                ├─ RescueDuty     dead worker ──▶ its epoch ends, its jobs are due
+///                                ├─ SweepDuty      row of the backlog that no worker settles ──▶ ready again, or removed
 ///                                ├─ CompareDuty    job without a message ──▶ due
 ///                                ├─ CronDuty       a schedule's tick ──▶ a scheduled job
 ///                                ├─ ReleaseDuty    job of a paused type ──▶ due when the type is resumed
 ///                                ├─ CancelDuty     paused job that was cancelled ──▶ ended
-///                                ├─ ResultDuty     job that the ledger or a remote worker ended ▶ gaia.results, reply_to, gaia.events
+///                                ├─ ResultDuty     result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
 ///                                ├─ WorkflowDuty   job whose upstream jobs have ended ──▶ due, blocked or cancelled
 ///                                ├─ RetainDuty     finished long ago ──▶ deleted, some pages of the table at a time
 ///                                └─ MeasureDuty    the state of the fleet ──▶ metrics

@@ -16,8 +16,12 @@ final class KnownTypesCache: Sendable {
         checking = Mutex((check, nil))
     }
 
-    /// With the schemas as they were last read.
-    var check: JobCheck { checking.withLock { $0.check } }
+    /// For each job, why it is refused, or nil. It uses the schemas as they were last read.
+    func refusals(of documents: [JobDocument]) async -> [String?] {
+        let check = checking.withLock { $0.check }
+        // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
+        return await check.refusals(of: documents) { (try? await store.schemas(of: $0)) ?? ["true"] }
+    }
 
     func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
 

@@ -11,19 +11,22 @@ final class RescueDuty: Duty {
     private let poll: Duration
     /// Wakes `StageDuty`.
     private let jobsDue: AsyncSignal
+    /// Wakes `SweepDuty`.
+    private let epochEnded: AsyncSignal
     private let record: LeadershipRecord
     private let logger: Logger
     private let watch: Mutex<WorkerWatch>
     private let term = Mutex<Int64>(0)
 
     init(
-        store: FleetStore, poll: Duration, grace: Duration, jobsDue: AsyncSignal, record: LeadershipRecord,
+        store: FleetStore, poll: Duration, grace: Duration, jobsDue: AsyncSignal, epochEnded: AsyncSignal, record: LeadershipRecord,
         logger: Logger
     ) {
         self.store = store
         self.poll = poll
         watch = Mutex(WorkerWatch(grace: grace, interval: poll))
         self.jobsDue = jobsDue
+        self.epochEnded = epochEnded
         self.record = record
         self.logger = logger
     }
@@ -55,6 +58,7 @@ final class RescueDuty: Duty {
                 logger.error("the epoch of worker \(worker.name) cannot be ended: \(error)")
                 continue
             }
+            epochEnded.notify()
             record.count(worker.isRemote ? .remoteWorkersEnded : .workersEnded, 1)
             let reason = isSilent ? "its lease expired" : "its process ended"
             logger.notice("worker \(worker.name) is gone, \(reason): ending its epoch \(worker.owner.epoch)")

@@ -5,7 +5,7 @@ import FleetStore
 import Logging
 
 /// Publishes the stored results that no worker publishes: of jobs that were cancelled or resolved while no worker had them, and of
-/// the jobs of remote workers. They do not pass through a job queue, so neither a pause nor a backlog delays them.
+/// jobs from the backlog whose worker could not publish them. They pass through no job queue, so a pause does not delay them.
 struct ResultDuty: Duty {
     let store: FleetStore
     let publisher: AMQPPublisher
@@ -25,6 +25,8 @@ struct ResultDuty: Duty {
     func round(term: Int64) async throws -> Duration {
         let due = try await store.dueResults(atMost: Self.batchMax, term: term)
         if due.isEmpty { return Self.poll }
+        // First, so that their groups do not wait for the broker.
+        try await store.settleEnded(due.filter(\.isInBacklog).map(\.identity), term: term)
         let messages = due.map(Self.messages)
         var outcomes = await publisher.publish(Array(messages.joined()))[...]
         let isOpen = publisher.isOpen

@@ -5,8 +5,9 @@ import FleetStore
 import Logging
 import Synchronization
 
-/// Publishes the due rows of `gaia.scheduled_job`: delayed jobs, retries, and jobs whose repeats were parked. A row is deleted
-/// only after the broker has confirmed its message.
+/// Stages the due rows of `gaia.scheduled_job`: delayed jobs, retries, and jobs whose repeats were parked. Jobs that wait in the
+/// backlog go straight there, also while the broker is down. The others are published, and their rows are deleted only after the
+/// broker has confirmed the messages.
 struct StageDuty: Duty {
     let store: FleetStore
     let publisher: AMQPPublisher
@@ -20,20 +21,33 @@ struct StageDuty: Duty {
 
     /// The most rows per round: enough to keep the broker busy, but few enough for memory if payloads have a megabyte.
     static let batchMax = 500
+    /// The pause after a round that found jobs for the backlog, and admitted none.
+    static let idlePause: Duration = .milliseconds(20)
 
     /// Subsystems whose queues refuse messages, and since when.
     private let refusing = RefusingQueues()
 
     func round(term: Int64) async throws -> Duration {
-        let (found, unreadable) = try await store.readDueJobs(atMost: Self.batchMax, payloadBytesMax: payloadBytesMax)
+        // Jobs that wait for the broker would fill every batch.
+        let isBacklogOnly = !publisher.isOpen
+        let (found, unreadable) = try await store.readDueJobs(
+            atMost: Self.batchMax, payloadBytesMax: payloadBytesMax, isBacklogOnly: isBacklogOnly)
         for row in unreadable {
             logger.error(
                 "stage: \(row.identity) cannot be published and was removed from gaia.scheduled_job: \(row.reason)")
         }
         try await store.discardUnreadable(unreadable, term: term)
-        if found.isEmpty { return unreadable.isEmpty ? try await untilNext(ignoringLocked: true) : .zero }
+        if found.isEmpty { return unreadable.isEmpty ? try await untilNext(isBacklogOnly, ignoringLocked: true) : .zero }
         // Publish exactly the payload with which the ledger will compare the claim.
-        let due = try await normalise(found, term: term)
+        let normalised = try await normalise(found, term: term)
+        let admitted = try await stageInBacklog(normalised.filter(\.isForBacklog), term: term)
+        let due = normalised.filter { !$0.isForBacklog }
+        if due.isEmpty {
+            // Nothing was admitted if the term is over, or if the jobs are locked or cannot start.
+            if admitted == 0, !normalised.isEmpty { return Self.idlePause }
+            return found.count == Self.batchMax || normalised.count < found.count
+                ? .zero : try await untilNext(isBacklogOnly)
+        }
         let time = WallClock.milliseconds
         let outcomes = await publish(due.map { $0.job.message(publishedAt: time) })
         let confirmed = zip(due, outcomes).filter { $1 == .confirmed }.map(\.0)
@@ -54,7 +68,29 @@ struct StageDuty: Duty {
                 "stage: \(lost.count) of \(due.count) jobs were not confirmed and will be published again: \(reason)")
             return max(poll, .seconds(1))
         }
-        return found.count == Self.batchMax || due.count < found.count ? .zero : try await untilNext()
+        return found.count == Self.batchMax || normalised.count < found.count ? .zero : try await untilNext(isBacklogOnly)
+    }
+
+    /// - Returns: how many of the jobs could start.
+    private func stageInBacklog(_ due: [DueDelivery], term: Int64) async throws -> Int {
+        var admitted = 0
+        for jobs in Dictionary(grouping: due, by: \.job.type.subsystem).values {
+            let answers = try await DatabaseFault.isolating(jobs) { part in
+                admitted += try await store.stageInBacklog(part, term: term)
+                return part
+            }
+            for case (let delivery, .failure(let error)) in zip(jobs, answers) {
+                try await postpone(delivery, after: error, term: term)
+            }
+        }
+        record.count(.staged, admitted)
+        return admitted
+    }
+
+    private func postpone(_ delivery: DueDelivery, after error: any Error, term: Int64) async throws {
+        logger.error("stage: \(delivery.job.identity) cannot be written and is postponed: \(error)")
+        try await store.postpone(
+            delivery.job.type.subsystem, key: delivery.job.key, by: RefusingQueues.pauseMax, term: term)
     }
 
     /// Normalises payloads that came from SQL. One row that violates a constraint must not block the others.
@@ -69,10 +105,7 @@ struct StageDuty: Duty {
         for (delivery, answer) in zip(found, answers) {
             switch answer {
             case .success(let normalised): if let normalised { due.append(normalised) }
-            case .failure(let error):
-                logger.error("stage: \(delivery.job.identity) cannot be written and is postponed: \(error)")
-                try await store.postpone(
-                    delivery.job.type.subsystem, key: delivery.job.key, by: RefusingQueues.pauseMax, term: term)
+            case .failure(let error): try await postpone(delivery, after: error, term: term)
             }
         }
         return due
@@ -94,8 +127,10 @@ struct StageDuty: Duty {
     }
 
     /// The time until the next row is due, but at most the poll interval, because other processes can add rows.
-    private func untilNext(ignoringLocked: Bool = false) async throws -> Duration {
-        min(try await store.nextDue(ignoringLocked: ignoringLocked) ?? poll, poll)
+    private func untilNext(_ isBacklogOnly: Bool, ignoringLocked: Bool = false) async throws -> Duration {
+        let pause = min(try await store.nextDue(ignoringLocked: ignoringLocked || isBacklogOnly) ?? poll, poll)
+        // Jobs that were left out stay due, and nothing tells this duty when the broker is back.
+        return isBacklogOnly ? min(max(pause, Self.idlePause), .milliseconds(200)) : pause
     }
 }
 

@@ -159,17 +159,12 @@ struct UnroutableService: Sendable {
         return message
     }
 
-    /// The type by which the message was routed, from the routing key. The property `type` may differ.
-    private func typeName(_ delivery: AMQPDelivery) -> Substring {
-        let (key, prefix) = (delivery.routingKey, FleetBroker.urgentPrefix)
-        return key.hasPrefix(prefix) ? key.dropFirst(prefix.count) : key[...]
-    }
-
-    private func subsystemName(_ delivery: AMQPDelivery) -> String { String(typeName(delivery).prefix { $0 != "." }) }
+    /// By the routing key. The property `type` may differ.
+    private func subsystemName(_ delivery: AMQPDelivery) -> String { String(delivery.routedType.prefix { $0 != "." }) }
 
     private func reason(_ delivery: AMQPDelivery, _ types: KnownTypes) -> String {
         do throws(JobTypeError) {
-            let type = try JobType(validating: String(typeName(delivery)))
+            let type = try JobType(validating: delivery.routedType)
             if let refusal = types.refusal(of: type) { return refusal.description }
             return "the queue of \(type.subsystem) is missing or not bound to \(FleetBroker.jobsExchange); "
                 + "run 'gaia topology apply', then 'gaia dead replay'"

@@ -185,7 +185,7 @@ extension FleetStore {
     func freeKeys(of identities: [JobIdentity]) async throws -> Int {
         if identities.isEmpty { return 0 }
         return Int(
-            try await pool.execute(
+            try await lockingJobs(
                 SQL.freeKeys, [.textArray(identities.map(\.subsystem)), .textArray(identities.map(\.key))]
             ).only().get(0, as: Int32.self))
     }

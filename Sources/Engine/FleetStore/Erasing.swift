@@ -5,6 +5,8 @@ import PostgresClient
 extension FleetStore {
     /// A batch keeps its jobs locked, and a payload can have a megabyte.
     private static let erasedJobsMax: Int32 = 100
+    /// A batch keeps the workers of a subsystem from picking jobs.
+    private static let erasedRowsMax: Int32 = 5_000
     private static let erasePause: Duration = .milliseconds(50)
 
     /// From now on, no job of this person is stored.
@@ -43,9 +45,18 @@ extension FleetStore {
                 (erased, end) = (erased + count, .now + patience)
                 continue
             }
+            // Before the last check: its locks wait for transactions that copy a result to replaced jobs.
+            try await eraseFromBacklog(person)
             let left: Int = try await pool.execute(SQL.eraseJobsLeft, [.text(person)]).only().get(0)
             if left == 0 || ContinuousClock.now >= end { return (erased, left) }
             try await Task.sleep(for: Self.erasePause)
+        }
+    }
+
+    private func eraseFromBacklog(_ person: String) async throws {
+        for row in try await pool.execute(SQL.eraseSubsystems) {
+            let values: [PostgresValue] = [.text(try row.get(0)), .text(person), .int32(Self.erasedRowsMax)]
+            while try await pool.execute(SQL.eraseFromBacklog, values).only().get(0, as: Int.self) > 0 {}
         }
     }
 

@@ -6,6 +6,8 @@ package struct DueDelivery: Sendable {
     package fileprivate(set) var job: Job
     package var dueAt: PostgresTimestamp
     package let reason: String
+    /// It goes straight into the backlog. Then ``job`` has its payload only if that must be normalised.
+    package let isForBacklog: Bool
     /// The job came by SQL, and its payload was not checked and normalised yet.
     package fileprivate(set) var needsNormalising: Bool
     /// Why it cannot run as given, if it cannot.
@@ -68,12 +70,14 @@ extension FleetStore {
     /// hold up others.
     ///
     /// - Parameter payloadBytesMax: the largest payload of a job from SQL. A job with a larger one gets a ``JobFlaw``.
+    /// - Parameter isBacklogOnly: leaves out the jobs that need the broker.
     package func readDueJobs(
-        atMost limit: Int, payloadBytesMax: Int
+        atMost limit: Int, payloadBytesMax: Int, isBacklogOnly: Bool = false
     ) async throws -> (deliveries: [DueDelivery], unreadable: [UnreadableDelivery]) {
         var deliveries: [DueDelivery] = []
         var unreadable: [UnreadableDelivery] = []
-        for row in try await pool.execute(SQL.due, [.int32(Int32(limit)), .int64(Int64(payloadBytesMax))]) {
+        let values: [PostgresValue] = [.int32(Int32(limit)), .int64(Int64(payloadBytesMax)), .bool(isBacklogOnly)]
+        for row in try await pool.execute(SQL.due, values) {
             let identity = JobIdentity(subsystem: try row.get(0), key: try row.get(1))
             do {
                 deliveries.append(try Self.delivery(row, identity, payloadBytesMax))
@@ -123,7 +127,7 @@ extension FleetStore {
                 type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
                 correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
                 backoff: backoff, isUrgent: try row.get(12), producer: try row.get(10)),
-            dueAt: try row.get(2), reason: try row.get(3), needsNormalising: needsNormalising, flaw: flaw)
+            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(15), needsNormalising: needsNormalising, flaw: flaw)
     }
 
     private static func backoff(_ text: String?) -> (Backoff?, JobFlaw?) {
@@ -183,6 +187,7 @@ extension FleetStore {
             ),
             (SQL.staged, [.int64(term), subsystems, keys, .timestampArray(deliveries.map(\.dueAt))]),
         ])
+        try await settleEnded(deliveries.map(\.identity), term: term)
     }
 
     /// The time until the next scheduled job is due. Nil if there is none.
@@ -207,6 +212,19 @@ extension FleetStore {
                 .textArray(deliveries.map { $0.job.key }), .timestampArray(deliveries.map { $0.dueAt }),
             ])
         return Int(try rows.only().get(0, as: Int64.self))
+    }
+
+    /// Puts due jobs of one subsystem into the backlog, in this order, and deletes their scheduled rows.
+    ///
+    /// - Returns: how many of them could start: none if the term has ended.
+    @discardableResult
+    package func stageInBacklog(_ deliveries: [DueDelivery], term: Int64) async throws -> Int {
+        guard let subsystem = deliveries.first?.job.type.subsystem else { return 0 }
+        let values: [PostgresValue] = [
+            .int64(term), .text(subsystem), .textArray(deliveries.map(\.job.key)),
+            .timestampArray(deliveries.map(\.dueAt)), .int64(Self.recheckAfter.milliseconds),
+        ]
+        return try await pool.execute(SQL.stageInBacklog, values).first?.get(0, as: Int.self) ?? 0
     }
 
     /// Makes the due jobs of a subsystem due later, so that its full queue does not hold up other subsystems.
@@ -282,7 +300,7 @@ extension FleetStore {
         if !due.isEmpty {
             statements.append((SQL.reservePlaces, [.textArray(due.map(\.subsystem)), .textArray(due.map(\.key))]))
         }
-        let jobs = try await pool.pipeline(statements).prefix(listCount).map { rows in
+        let jobs = try await lockingJobs(statements).prefix(listCount).map { rows in
             try rows.map { JobIdentity(subsystem: try $0.get(0), key: try $0.get(1)) }
         }
         for (deleted, answer) in zip(jobs.dropFirst(), [ScheduleAnswer.cycle, .upstreamNotAdded]) {

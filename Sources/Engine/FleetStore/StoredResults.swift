@@ -1,14 +1,16 @@
 import FleetModel
 import PostgresClient
 
-/// A job that has ended without a worker that could publish its result: the ledger ended it, or a remote worker did.
+/// A job that has ended without a worker that could publish its result: the ledger ended it, or its worker failed to.
 package struct DueResult: Sendable {
     package let identity: JobIdentity
     package var dueAt: PostgresTimestamp
     /// Nil if the job is gone, or has not ended.
     package let result: JobResult?
-    /// Without its payload. Nil if its events are published already.
+    /// Without its payload. Nil if there is no result, or if its type is invalid.
     package let job: Job?
+    /// It has a row in the backlog that no worker will settle.
+    package let isInBacklog: Bool
     package let correlationID, traceparent: String?
     /// The job's own reply queue, and those of its waiters.
     package let replies: [(queue: String, correlationID: String)]
@@ -22,6 +24,7 @@ package struct DueResult: Sendable {
         replies = try zip(row.get("reply_queues", as: [String].self), row.get("reply_ids", as: [String].self)).map {
             (queue: $0, correlationID: $1)
         }
+        isInBacklog = try row.get("is_in_backlog")
         age = .milliseconds(try row.get("age_ms", as: Int64?.self) ?? 0)
         guard let type = try row.get("type", as: String?.self), let state = JobState(rawValue: try row.get("state"))
         else {
@@ -33,7 +36,7 @@ package struct DueResult: Sendable {
             finishedAt: row.get("finished_at", as: PostgresTimestamp.self).iso8601, output: row.get("output"),
             error: state == .succeeded ? nil : row.get("error", as: String?.self))
         // A type that was damaged by hand must not hold back the result.
-        if try row.get("has_events", as: Bool.self), let type = try? JobType(validating: type) {
+        if let type = try? JobType(validating: type) {
             job = try Job(
                 type: type, key: identity.key, payload: [], correlationID: row.get("correlation_id"),
                 subject: row.get("subject"))
@@ -43,7 +46,38 @@ package struct DueResult: Sendable {
     }
 }
 
+/// What a repeat of a stored job gets.
+package enum RepeatAnswer: Sendable {
+    case finished(JobResult)
+    /// Its reply queue, if it has one, gets the result when the job ends.
+    case waiting
+    /// Another transaction has locked the job, or has deleted it. Ask again.
+    case locked
+}
+
 extension FleetStore {
+    /// Answers repeats of stored jobs, without a claim and without a wait for a lock.
+    package func noteRepeats(_ jobs: [Job]) async throws -> [RepeatAnswer] {
+        if jobs.isEmpty { return [] }
+        var answers = [RepeatAnswer](repeating: .locked, count: jobs.count)
+        let values: [PostgresValue] = [
+            .textArray(jobs.map(\.type.subsystem)), .textArray(jobs.map(\.key)), .textArray(jobs.map(\.replyTo)),
+            .textArray(jobs.map(\.correlationID)),
+        ]
+        for row in try await pool.execute(SQL.noteRepeats, values) {
+            let index = try row.get("number", as: Int.self) - 1
+            answers[index] = .waiting
+            guard let end = try row.get("finished_at", as: PostgresTimestamp?.self) else { continue }
+            let state = try JobState(final: row.get("state"))
+            answers[index] = .finished(
+                try JobResult(
+                    identity: jobs[index].identity, type: row.get("type"), state: state, attempt: row.get("attempt"),
+                    finishedAt: end.iso8601, output: row.get("output"),
+                    error: state == .succeeded ? nil : row.get("error", as: String?.self)))
+        }
+        return answers
+    }
+
     /// The oldest results that the leader must publish; none if the term has ended.
     package func dueResults(atMost limit: Int, term: Int64) async throws -> [DueResult] {
         try await pool.execute(SQL.resultsDue, [.int64(term), .int64(Int64(limit))]).map { try DueResult($0) }

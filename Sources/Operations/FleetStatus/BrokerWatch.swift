@@ -72,7 +72,7 @@ package final class BrokerWatch: Sendable {
     private func readQueues(_ session: AMQPSession) async throws -> BrokerSnapshot {
         let names =
             state.withLock { $0.subsystems }.flatMap { [FleetBroker.urgentQueue($0), FleetBroker.jobsQueue($0)] }
-            + [FleetBroker.enqueueQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue]
+            + [FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue]
         let (stats, fault): (ManagementStats?, WatchFault?) =
             switch lastStats.withLock({ $0 }) {
             case .success(let stats): (stats, nil)

@@ -166,6 +166,13 @@ package struct ProcessRules {
                             "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
                             "start one: gaia dispatcher"))
                 }
+            } else if queue.name == FleetBroker.orderedQueue {
+                if ready > 0 {
+                    alarms.append(
+                        Alarm(
+                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
+                            "start one: gaia dispatcher; if one runs, check its log"))
+                }
             } else if let subsystem, let feature = ledger?.offSubsystems[subsystem] {
                 if ready > 0 {
                     alarms.append(

@@ -385,7 +385,7 @@ struct TopologyTests {
             topology.queues.map(\.name).sorted()
                 == [
                     "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.api.high", "gaia.jobs.gaia",
-                    "gaia.jobs.gaia.high", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
+                    "gaia.jobs.gaia.high", "gaia.ordered", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
                 ])
         #expect(topology.exchanges.allSatisfy { $0.durable && !$0.autoDelete })
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })
@@ -400,7 +400,8 @@ struct TopologyTests {
         #expect(
             topology.bindings.contains(
                 AMQPBinding(queue: "gaia.jobs.api.high", exchange: "gaia.jobs", routingKey: "urgent.api.#")))
-        #expect(topology.bindings.count == 11)
+        #expect(topology.bindings.contains(AMQPBinding(queue: "gaia.ordered", exchange: "gaia.jobs", routingKey: "ordered.#")))
+        #expect(topology.bindings.count == 12)
     }
 
     @Test("Unroutable jobs are kept, and dead letters arrive with any routing key")
@@ -446,5 +447,8 @@ struct TopologyTests {
             dead == ["x-queue-type": .string("quorum"), "x-delivery-limit": .int(1_000_000)],
             "nothing drops dead letters, not even the limit of 20 that RabbitMQ 4 has by itself")
         #expect(try queue("gaia.unroutable").arguments == queue("gaia.enqueue").arguments.merging(dead) { $1 })
+        #expect(
+            try queue("gaia.ordered").arguments
+                == queue("gaia.unroutable").arguments.merging(["x-single-active-consumer": .bool(true)]) { $1 })
     }
 }

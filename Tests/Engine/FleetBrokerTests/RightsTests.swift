@@ -118,7 +118,7 @@ struct RightsTests {
             [
                 .declare("gaia.jobs.more"), .declare("other"), .delete("gaia.jobs.gaia"), .deleteExchange("gaia.jobs"),
                 .bind("gaia.jobs.gaia", "gaia.results"), .get("gaia.dead"), .get("gaia.enqueue"), .purge("gaia.dead"),
-                .purge("gaia.enqueue"),
+                .purge("gaia.enqueue"), .get("gaia.ordered"),
             ], ["gaia.jobs", "gaia.enqueue", "gaia.unroutable"]
         ),
         .dispatcher: (
@@ -247,7 +247,7 @@ struct RightsTests {
             let wanted = [
                 "gaia.jobs.gaia": "gaia-intake", "gaia.jobs.api": "gaia-intake", "gaia.enqueue": "gaia-intake",
                 "gaia.parked.api": "gaia-intake", "gaia.dead": "gaia-dead-letters",
-                "gaia.unroutable": "gaia-dead-letters",
+                "gaia.unroutable": "gaia-dead-letters", "gaia.ordered": "gaia-intake",
             ]
             for (name, policy) in wanted {
                 try await eventually("\(name) to have its policy") {

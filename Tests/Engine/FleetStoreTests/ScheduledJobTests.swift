@@ -193,25 +193,4 @@ struct ScheduledJobTests {
             #expect(try await ledger.own("k", by: worker).attempt == (state == "scheduled" ? 1 : 2))
         }
     }
-
-    @Test("When a cancelled job's result is published, only its own row leaves the backlog")
-    func backlog() async throws {
-        try await Ledger.with { ledger in
-            let term = try await ledger.store.beginTerm(name: "d")
-            // Each row is the first of its table, so both have the same ctid.
-            try await ledger.pool.script(
-                """
-                select gaia.enqueue('test.do.v1', '{}', 'k', delay => interval '1 hour');
-                select gaia.cancel('test', 'k');
-                create table gaia.first_backlog () inherits (gaia.backlog);
-                create table gaia.second_backlog () inherits (gaia.backlog);
-                insert into gaia.first_backlog values ('test', 'k');
-                insert into gaia.second_backlog values ('test', 'other');
-                """)
-            let due = try await ledger.store.dueResults(atMost: 10, term: term)
-            #expect(try await ledger.store.published(due.map { ($0, nil) }, term: term) == 1)
-            let keys = PostgresStatement(name: "test-backlog", sql: "select key from gaia.backlog")
-            #expect(try await ledger.pool.execute(keys).map { try $0.get(0, as: String.self) } == ["other"])
-        }
-    }
 }

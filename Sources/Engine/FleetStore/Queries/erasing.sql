@@ -18,6 +18,14 @@ where locktype = 'advisory' and classid = 1195460933 and objsubid = 2
 -- $1 id, $2 at most
 select gaia.erase_jobs($1, $2);
 
+-- name: eraseSubsystems
+-- The subsystems whose backlog can know a subject.
+select name from gaia.subsystem union select subsystem from gaia.backlog_clock order by 1;
+
+-- name: eraseFromBacklog
+-- $1 subsystem, $2 id, $3 at most
+select gaia.erase_from_backlog($1, $2, $3);
+
 -- name: eraseJobsLeft
 -- $1 id
 select count(*) from gaia.job

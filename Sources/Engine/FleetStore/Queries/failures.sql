@@ -33,6 +33,12 @@ with seen as materialized (
     where j.subsystem = s.subsystem and j.key = s.key and s.verdict = 'ours'
       and s.state not in ('succeeded', 'discarded', 'cancelled', 'indeterminate')
     returning j.state, j.finished_at, j.errors
+), settled as (
+    -- No worker will settle its row in the backlog, so the leader must.
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select $1, $2, now(), 'answer' from ended
+    where exists (select from gaia.backlog where key = $2 and subsystem = $1 and taken_at is null)
+    on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null
 ), noted as (
     -- The job's own reply queue, since the message may be a repeat with another one.
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)

@@ -65,11 +65,11 @@ select
     (select c.name from gaia.cron c where split_part(c.type, '.', 1) = $1 order by c.name limit 1) as schedule,
     coalesce(
         (select a.key from gaia.scheduled_job a where a.subsystem = $1 order by a.key limit 1),
-        (select o.key from gaia.backlog o where o.subsystem = $1 order by o.key limit 1),
+        (select o.key from gaia.backlog o where o.subsystem = $1 limit 1),
         (select d.key from gaia.open_dependency d where d.subsystem = $1 order by d.key limit 1)) as job;
 
 -- name: forgetTypes
--- Removes a type, or a subsystem with all its types.
+-- Removes a type, or a subsystem with all its types. Its gaia.backlog_clock stays, so that the tokens of its groups never fall.
 -- $1 name
 with subsystems as (
     delete from gaia.subsystem where name = $1 returning 1

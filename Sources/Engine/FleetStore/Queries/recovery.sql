@@ -56,7 +56,7 @@ select count(*) from decided where ended = 0;
 -- Locked jobs are left to the next pass. Returns for each queue how many jobs were lost, and how many need a marker.
 -- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 recheck after ms
 with judged as materialized (
-    select j.subsystem, j.key, j.urgent, j.xmin as version, case
+    select j.subsystem, j.key, j.urgent, j.xmin as version, j.worker as owner, case
         when j.state = 'running' and exists (
             select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
         then case when j.token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
@@ -74,10 +74,10 @@ with judged as materialized (
     from (
         select * from judged n
         where verdict in ('lost', 'new', 'recheck')
-          -- These jobs need no message.
-          and not exists (select from gaia.backlog o where o.subsystem = n.subsystem and o.key = n.key)
           and not exists (select from gaia.scheduled_job a where a.subsystem = n.subsystem and a.key = n.key)
-          and not exists (select from gaia.remote_claim c where c.subsystem = n.subsystem and c.key = n.key)
+          -- A remote worker does not look for rechecks.
+          and case when verdict = 'recheck' then not exists (select from gaia.worker w where w.id = n.owner and w.mode = 'remote')
+            else not gaia.is_delivered_by_backlog(n.subsystem, n.key) end
         offset 0
     ) n
     cross join lateral (
@@ -185,8 +185,7 @@ select gaia.publish_now(subsystem, key)::text
 from (
     select subsystem, key from gaia.job j
     where subsystem = $1 and key = $2 and (gaia.is_takeable(j) or payload_hash is null and not_before <= now())
-      and not exists (select from gaia.backlog o where o.subsystem = $1 and o.key = $2)
-      and not exists (select from gaia.remote_claim c where c.subsystem = $1 and c.key = $2)
+      and not gaia.is_delivered_by_backlog($1, $2)
     for no key update
 ) j;
 

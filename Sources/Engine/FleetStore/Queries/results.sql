@@ -96,9 +96,7 @@ with due as materialized (
 select a.subsystem, a.key, a.due_at, j.type, j.state, j.attempt, j.finished_at, j.output,
     ((j.errors -> -1) - array['at', 'lost'])::text as error, j.correlation_id, j.subject, j.traceparent,
     (extract(epoch from now() - j.finished_at) * 1000)::int8 as age_ms,
-    -- If a remote worker's attempt ended the job, its events were published then.
-    not exists (
-        select from gaia.remote_receipt r where r.key = a.key and r.subsystem = a.subsystem and r.token = j.token) as has_events,
+    exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem and b.taken_at is null offset 0) as is_in_backlog,
     coalesce(w.queues, '{}') as reply_queues, coalesce(w.ids, '{}') as reply_ids
 from due a
 left join lateral (
@@ -116,8 +114,8 @@ order by a.due_at;
 
 -- name: resultsPublished
 -- Ends a round of `SQL.resultsDue`. A result that the broker has confirmed has no pause: its scheduled row and its waiters are
--- deleted, and so is the row of a job that was cancelled while it waited in gaia.backlog. The others are due again after their
--- pause. A row with a new time stays as it is, because the job was replayed. This statement waits for no lock, so it needs no order.
+-- deleted. The others are due again after their pause. A row with a new time stays as it is, because the job was replayed.
+-- This statement waits for no lock, so it needs no order.
 -- $1 term; $2 subsystems, $3 keys, $4 due times, $5 pauses in ms
 with unchanged as materialized (
     select p.*, exists (
@@ -145,12 +143,6 @@ with unchanged as materialized (
     where ctid = any (array(
         select w.ctid from done d
         cross join lateral (select ctid from gaia.waiter where subsystem = d.subsystem and key = d.key for update skip locked) w))
-), backlog as (
-    -- Each table that inherits from gaia.backlog has its own ctids. With a join by key, a plan for small tables would read all rows.
-    delete from gaia.backlog b
-    using done d
-    cross join lateral (select tableoid, ctid from gaia.backlog where subsystem = d.subsystem and key = d.key for update skip locked) o
-    where b.tableoid = o.tableoid and b.ctid = o.ctid
 )
 select count(*) as done from done;
 

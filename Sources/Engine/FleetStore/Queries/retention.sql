@@ -16,6 +16,8 @@ with gone as (
             or j.state = 'discarded' and j.finished_at < now() - $4::int4 * interval '1 hour')
           and exists (select from gaia.leader where term = $5)
           and not exists (select from gaia.scheduled_job a where a.subsystem = j.subsystem and a.key = j.key)
+          -- It blocks its group, or its result is not published yet.
+          and not exists (select from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem offset 0)
           -- A job that can still run needs the states and outputs of its upstream jobs.
           and not exists (
             select from gaia.dependency d

@@ -53,6 +53,27 @@ select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key o
 from unnest($1::text[], $2::text[]) with ordinality as w (subsystem, key, number)
 where (select j.xmin = pg_current_xact_id()::xid from gaia.job j where j.subsystem = w.subsystem and j.key = w.key);
 
+-- name: noteRepeats
+-- Adds the reply queues of repeats as waiters, or returns the result if the job has ended. As in `SQL.wait`, the job's row is locked
+-- meanwhile. A job that another transaction has locked is not returned.
+-- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
+with seen as materialized (
+    select n.number, n.reply_to as queue, coalesce(n.correlation_id, n.key) as id, j.*
+    from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as n (subsystem, key, reply_to, correlation_id, number)
+    cross join lateral (
+        select subsystem, key, type, state, attempt, finished_at, output, errors, reply_to, correlation_id from gaia.job
+        where subsystem = n.subsystem and key = n.key
+        for share skip locked
+    ) j
+), noted as (
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select subsystem, key, queue, id from seen
+    where finished_at is null and queue <> '' and (queue, id) is distinct from (reply_to, coalesce(correlation_id, key))
+    order by subsystem, key, queue, id
+    on conflict do nothing
+)
+select number, type, state, attempt, finished_at, output, ((errors -> -1) - array['at', 'lost'])::text as error from seen;
+
 -- name: normalise
 -- Writes the normalised payloads of jobs from SQL. A job that cannot run as given is discarded and returned without a payload. A
 -- job that has ended meanwhile, for example because it was cancelled, keeps its state. Locked jobs are left to the next round.
@@ -100,11 +121,27 @@ where a.subsystem = r.subsystem and a.key = r.key;
 -- PostgreSQL would read all due jobs for each batch, because it made the plan while both tables were small. A scheduled row
 -- without a job is returned too, or it would stay due forever. Jobs that another transaction has locked are left out: an
 -- application can keep them locked for long, and they would fill every batch.
--- $1 at most; $2 the payload limit in bytes: of a longer payload from SQL only the beginning is read
-with scheduled as materialized (
-    select subsystem, key, due_at, reason
+-- $1 at most; $2 the payload limit in bytes: of a longer payload from SQL only the beginning is read; $3 whether to leave out the jobs
+-- that need the broker
+with modes as materialized (
+    -- A feature that chooses among its jobs gets each new one as a message.
+    select array(select name from gaia.subsystem where has_own_choice) as choosing,
+        array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
+), scheduled as materialized (
+    select a.subsystem, a.key, a.due_at, a.reason, way.is_for_backlog
     from gaia.scheduled_job a
-    where due_at <= now() and reason <> 'answer'
+    cross join lateral (
+        select case when a.subsystem = any ((select choosing from modes)::text[])
+            then exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem and b.state <> 'new' offset 0)
+            else a.subsystem = any ((select backlogged from modes)::text[])
+                or exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem offset 0)
+                or exists (
+                    select from gaia.job j
+                    where j.subsystem = a.subsystem and j.key = a.key and (j.priority <> 0 or j.group_name is not null) offset 0)
+            end as is_for_backlog
+        offset 0
+    ) way
+    where due_at <= now() and reason <> 'answer' and (way.is_for_backlog or not $3::bool)
       and (exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key for no key update skip locked)
         or not exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0))
       -- The locks end with this statement, so its commit need not wait for the disk.
@@ -114,9 +151,10 @@ with scheduled as materialized (
     for update of a skip locked
 )
 select a.subsystem, a.key, a.due_at, a.reason, j.type,
-    case when j.needs_normalising and octet_length(j.payload) > $2::int8 then left(j.payload, 200) else j.payload end as payload,
+    case when not j.needs_normalising then case when a.is_for_backlog then '' else j.payload end
+        when octet_length(j.payload) > $2::int8 then left(j.payload, 200) else j.payload end as payload,
     j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer, j.backoff, j.urgent, j.needs_normalising,
-    octet_length(j.payload)::int8 as bytes
+    octet_length(j.payload)::int8 as bytes, a.is_for_backlog
 from scheduled a
 left join lateral (
     select *, payload_hash is null as needs_normalising
@@ -166,6 +204,11 @@ with published as materialized (
     returning 1
 )
 select count(*) as done from done;
+
+-- name: stageInBacklog
+-- No row: the term has ended.
+-- $1 term, $2 subsystem, $3 keys, $4 due times, $5 recheck after ms
+select gaia.stage_in_backlog($2, $3, $4, $5::int8 * interval '1 millisecond') from gaia.leader where term = $1;
 
 -- name: runNow
 -- Ends the wait of a delayed job or a retry, but not of a job that waits for other jobs.

@@ -10,13 +10,13 @@
 -- exact. The holder of that lock never waits for a job's row, and functions that applications call never take it. A statement that
 -- calls these functions for several subsystems must do so in the order of their names.
 
--- Takes that lock, to the end of the transaction. The bytes of the lock class spell "GAIB".
+-- Takes that lock, to the end of the transaction. The bytes of the lock class spell "GAIF".
 create or replace function gaia.lock_backlog(the_subsystem text) returns gaia.backlog_clock
 language plpgsql as $$
 declare
     clock gaia.backlog_clock;
 begin
-    perform pg_advisory_xact_lock(1195460930, hashtext(the_subsystem));
+    perform pg_advisory_xact_lock(1195460934, hashtext(the_subsystem));
     select * into clock from gaia.backlog_clock where subsystem = the_subsystem;
     if not found then
         insert into gaia.backlog_clock (subsystem) values (the_subsystem) returning * into clock;
@@ -215,7 +215,7 @@ declare
     keys text[];
 begin
     with due as materialized (
-        select j.row_id, b.replaced_by, ran.state, ran.output, ran.errors -> -1 as error, ran.claimed_at
+        select j.row_id, b.replaced_by, ran.state, ran.output, ran.errors -> -1 as error, ran.claimed_at, ran.people
         from gaia.backlog b
         left join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.replaced_by offset 0) ran on true
         cross join lateral (
@@ -230,6 +230,8 @@ begin
         update gaia.job j
         set state = coalesce(d.state, 'cancelled'), replaced_by = d.replaced_by, output = d.output, token = j.token + 1,
             not_before = null, claimed_at = d.claimed_at, finished_at = now(),
+            -- An erasure must find the copy of the result.
+            people = j.people || d.people,
             errors = case when d.state = 'succeeded' then j.errors
                 else gaia.with_error(j.errors, coalesce(d.error, gaia.error_of(j.subsystem, j.key, 'cancelled', 0, null))) end
         from due d

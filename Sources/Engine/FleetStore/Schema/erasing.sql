@@ -154,6 +154,11 @@ begin
         if rest is null then
             new.subject := null;
             new.producer := null;
+            -- A group is often named after its person. The job's row in the backlog keeps the name until it has left its group.
+            new.group_name := null;
+            new.group_skips := false;
+            new.debounce := null;
+            new.debounce_max := null;
         end if;
         if rest is null and new.state <> 'succeeded' then
             new.state := 'cancelled';
@@ -212,7 +217,10 @@ begin
         for no key update skip locked
     ) j;
     with erased as (
-        update gaia.job j set payload = j.payload, people = null
+        -- A replaced job has the result of another job, and that job's people.
+        update gaia.job j
+        set payload = j.payload, people = null, output = case when j.replaced_by is null or j.output is null then j.output else 'null' end,
+            errors = case when j.replaced_by is null then j.errors else gaia.without_messages(j.errors) end
         from unnest(subsystems, keys, states) as o (subsystem, key, state)
         where j.subsystem = o.subsystem and j.key = o.key
         returning j.subsystem, j.key, j.state, o.state as old_state
@@ -228,10 +236,6 @@ begin
         where (state, old_state) = ('cancelled', 'running')
            or exists (select from gaia.cancellation c where c.subsystem = e.subsystem and c.key = e.key offset 0)
         on conflict (subsystem, key) do update set reason = excluded.reason, requested_at = now()
-    ), offers as (
-        delete from gaia.backlog b using ended e where b.subsystem = e.subsystem and b.key = e.key
-    ), claims as (
-        delete from gaia.remote_claim c using ended e where c.subsystem = e.subsystem and c.key = e.key
     ), failures as (
         delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
     )
@@ -241,5 +245,40 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
-revoke execute on function gaia.erased_among, gaia.without_erased, gaia.screen_attempt, gaia.screen_schedule, gaia.screen_job,
-    gaia.watch_people, gaia.declare_people, gaia.erase_jobs from public;
+-- Follows gaia.erase_jobs, in a transaction of its own: it takes the lock of the subsystem's backlog. Settles some rows of the person's
+-- ended jobs, and returns how many. When none is left, it deletes what the backlog has about them as a subject.
+create or replace function gaia.erase_from_backlog(the_subsystem text, id text, jobs_max integer) returns integer
+language plpgsql as $$
+declare
+    subjects constant text[] := array[id, 'user:' || id];
+    names constant text[] := array(select gaia.limit_name(the_subsystem, null, s) from unnest(subjects) s);
+    keys text[];
+    has_unfinished boolean;
+begin
+    -- No index has these rows, so they are found before the lock is taken.
+    select (array_agg(key) filter (where has_ended))[:jobs_max], bool_or(not has_ended) into keys, has_unfinished
+    from (
+        select key, not exists (
+            select from gaia.job j where j.subsystem = b.subsystem and j.key = b.key and j.finished_at is null offset 0) as has_ended
+        from gaia.backlog b where subsystem = the_subsystem and subject = any (subjects)
+    ) b;
+    perform gaia.lock_backlog(the_subsystem);
+    if keys is not null then
+        perform gaia.settle(the_subsystem, keys, null, true);
+        -- A taken row stays until its handler has stopped, so that the next job of its group does not start before that.
+        update gaia.backlog set subject = '' where key = any (keys) and subsystem = the_subsystem;
+        return cardinality(keys);
+    end if;
+    if has_unfinished is not true then
+        delete from gaia.lane where subject = any (subjects) and subsystem = the_subsystem;
+    end if;
+    delete from gaia.subject_weight where subject = any (subjects) and subsystem = the_subsystem;
+    update gaia.limit_wait set last_subject = '' where subsystem = the_subsystem and last_subject = any (subjects);
+    delete from gaia.limit_bucket where name = any (names);
+    delete from gaia.limit_rule where name = any (names);
+    delete from gaia.limit_closed where name = any (names);
+    return 0;
+end $$;
+
+revoke execute on function gaia.erase_from_backlog, gaia.erased_among, gaia.without_erased, gaia.screen_attempt, gaia.screen_schedule,
+    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs from public;

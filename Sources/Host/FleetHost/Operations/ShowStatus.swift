@@ -108,7 +108,7 @@ package struct StatusView: Codable {
         var queues: [Queue] = []
         let names =
             subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] } + [
-                FleetBroker.enqueueQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
+                FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
             ]
         let parked = subsystems.map(FleetBroker.parkedQueue)
         for name in names + parked {
