@@ -19,7 +19,8 @@ final class RescueDuty: Duty {
     private let term = Mutex<Int64>(0)
 
     init(
-        store: FleetStore, poll: Duration, grace: Duration, jobsDue: AsyncSignal, epochEnded: AsyncSignal, record: LeadershipRecord,
+        store: FleetStore, poll: Duration, grace: Duration, jobsDue: AsyncSignal, epochEnded: AsyncSignal,
+        record: LeadershipRecord,
         logger: Logger
     ) {
         self.store = store

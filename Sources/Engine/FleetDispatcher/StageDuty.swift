@@ -37,7 +37,9 @@ struct StageDuty: Duty {
                 "stage: \(row.identity) cannot be published and was removed from gaia.scheduled_job: \(row.reason)")
         }
         try await store.discardUnreadable(unreadable, term: term)
-        if found.isEmpty { return unreadable.isEmpty ? try await untilNext(isBacklogOnly, ignoringLocked: true) : .zero }
+        if found.isEmpty {
+            return unreadable.isEmpty ? try await untilNext(isBacklogOnly, ignoringLocked: true) : .zero
+        }
         // Publish exactly the payload with which the ledger will compare the claim.
         let normalised = try await normalise(found, term: term)
         let admitted = try await stageInBacklog(normalised.filter(\.isForBacklog), term: term)
@@ -68,7 +70,8 @@ struct StageDuty: Duty {
                 "stage: \(lost.count) of \(due.count) jobs were not confirmed and will be published again: \(reason)")
             return max(poll, .seconds(1))
         }
-        return found.count == Self.batchMax || normalised.count < found.count ? .zero : try await untilNext(isBacklogOnly)
+        return found.count == Self.batchMax || normalised.count < found.count
+            ? .zero : try await untilNext(isBacklogOnly)
     }
 
     /// - Returns: how many of the jobs could start.

@@ -127,7 +127,8 @@ extension FleetStore {
                 type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
                 correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
                 backoff: backoff, isUrgent: try row.get(12), producer: try row.get(10)),
-            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(15), needsNormalising: needsNormalising, flaw: flaw)
+            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(15),
+            needsNormalising: needsNormalising, flaw: flaw)
     }
 
     private static func backoff(_ text: String?) -> (Backoff?, JobFlaw?) {

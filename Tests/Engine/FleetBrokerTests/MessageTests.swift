@@ -400,7 +400,9 @@ struct TopologyTests {
         #expect(
             topology.bindings.contains(
                 AMQPBinding(queue: "gaia.jobs.api.high", exchange: "gaia.jobs", routingKey: "urgent.api.#")))
-        #expect(topology.bindings.contains(AMQPBinding(queue: "gaia.ordered", exchange: "gaia.jobs", routingKey: "ordered.#")))
+        #expect(
+            topology.bindings.contains(
+                AMQPBinding(queue: "gaia.ordered", exchange: "gaia.jobs", routingKey: "ordered.#")))
         #expect(topology.bindings.count == 12)
     }
 

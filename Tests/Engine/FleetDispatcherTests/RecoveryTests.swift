@@ -160,8 +160,13 @@ struct ComparisonTests {
                 let earlier = processes[0].capturedOutput.count
                 links[0].setDown(true)
                 try await fleet.enqueueBySQL("k", 5)
-                try await eventually("the leader to fail to publish") {
-                    processes.contains { $0.capturedOutput.contains("were not confirmed") }
+                let renewed = PostgresStatement(
+                    name: "test-renewed",
+                    sql:
+                        "select from gaia.leader where renewed_at > (select max(created_at) from gaia.job) + interval '4 seconds'"
+                )
+                try await eventually("the leader to outlast its grace period") {
+                    try await !fleet.store.pool.execute(renewed).isEmpty
                 }
                 #expect(!processes[0].capturedOutput.dropFirst(earlier).contains("has lost the broker"))
                 links[1].setDown(false)

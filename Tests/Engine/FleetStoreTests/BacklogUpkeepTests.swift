@@ -1,0 +1,209 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+/// The leader of a fleet with one fair subsystem.
+private struct Leader {
+    let ledger: Ledger
+    let term: Int64
+    var store: FleetStore { ledger.store }
+
+    static func with(_ body: @Sendable (Leader) async throws -> Void) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.setMode(.fair, of: "test")
+            try await body(Leader(ledger: ledger, term: try await ledger.store.beginTerm(name: "d")))
+        }
+    }
+
+    /// - Parameter options: arguments of `gaia.enqueue`.
+    func enqueue(_ keys: String..., options: String = "group_name => 'g'") async throws {
+        for key in keys {
+            try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{\"n\":1}', '\(key)', \(options))")
+        }
+    }
+
+    @discardableResult
+    func stage() async throws -> Int {
+        try await store.stageInBacklog(store.normalise(store.due(atMost: 100), term: term), term: term)
+    }
+
+    /// Picks and claims the next job.
+    func start(_ key: String, by owner: WorkerEpoch) async throws -> (Ownership, BacklogDelivery) {
+        let jobs = try await store.pick(Pick(subsystem: "test", types: nil, owner: owner, id: key, wanted: 1)).jobs
+        try #require(jobs.map(\.job.key) == [key])
+        return (try await ledger.own(key, by: owner), jobs[0].delivery)
+    }
+
+    func texts(_ sql: String) async throws -> [String] {
+        let statement = PostgresStatement(name: "test-\(UInt(bitPattern: sql.hashValue))", sql: sql)
+        return try await ledger.pool.execute(statement).map { try $0.get(0, as: String.self) }
+    }
+
+    var rows: [String] {
+        get async throws { try await texts("select key || ' ' || state from gaia.backlog order by position") }
+    }
+}
+
+@Suite("What the leader and an erasure do with the backlog", .timeLimit(.minutes(30)))
+struct BacklogUpkeepTests {
+    @Test("Delayed jobs join their group in the order of their due times, and an old term stages nothing")
+    func dueOrder() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("a", "b", "c", options: "group_name => 'g', delay => '1 hour'")
+            for (key, hours) in [("a", 2), ("b", 4), ("c", 3)] {
+                try await leader.ledger.passTime(of: key, hours: hours)
+            }
+            let due = try await leader.store.normalise(leader.store.due(atMost: 10), term: leader.term)
+            #expect(try await leader.store.stageInBacklog(due, term: leader.term - 1) == 0)
+            #expect(try await leader.stage() == 3)
+            #expect(try await leader.rows == ["b ready", "c behind", "a behind"])
+            #expect(try await leader.store.nextDue() == nil)
+        }
+    }
+
+    @Test("A fifo job needs the broker, and a new job of a subsystem with its own choice does too")
+    func destinations() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("grouped")
+            try await leader.store.setMode(.fifo, of: "test")
+            try await leader.enqueue("plain", options: "priority => 0")
+            #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true, false])
+            let found = try await leader.store.readDueJobs(atMost: 10, payloadBytesMax: 100, isBacklogOnly: true)
+            #expect(found.deliveries.map(\.job.key) == ["grouped"])
+            try await leader.ledger.pool.script("update gaia.subsystem set mode = 'fair', has_own_choice = true")
+            #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [false, false])
+        }
+    }
+
+    @Test("A job that cannot start does not stay due")
+    func cannotStart() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("running")
+            try await leader.stage()
+            _ = try await leader.start("running", by: leader.ledger.worker())
+            try await leader.enqueue("early", options: "delay => '1 hour'")
+            try await leader.ledger.pool.script(
+                "select gaia.publish_now('test', 'running'), gaia.publish_now('test', 'early')")
+            #expect(try await leader.stage() == 0)
+            #expect(try await leader.store.due(atMost: 10).isEmpty)
+            #expect(try await leader.ledger.scheduledJob("running") == nil)
+            #expect(try await leader.ledger.scheduledJob("early")?.reason == "scheduled")
+        }
+    }
+
+    @Test("A job that is cancelled or refused before it starts leaves its group")
+    func endedWithoutWorker() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue(
+                "cancelled", "refused", "next", options: "group_name => 'g', group_failure => 'skip'")
+            try await leader.stage()
+            _ = try await leader.store.cancel(Ledger.identity("cancelled"), reason: "no")
+            let message = RejectedMessage(
+                identity: Ledger.identity("refused"), type: "test.do.v1", payloads: [#"{"n":1}"#], bytes: 7,
+                replyTo: nil, correlationID: nil, failure: JobFailure(.permanent, code: "malformed", message: "no"))
+            #expect(try await leader.store.refuse(message, worker: "w")?.isNew == true)
+            #expect(
+                try await leader.store.dueResults(atMost: 10, term: leader.term).map(\.isInBacklog) == [true, true])
+            try await leader.store.settleEnded(leader.store.endedInBacklog(atMost: 10), term: leader.term)
+            #expect(try await leader.rows == ["next ready"])
+        }
+    }
+
+    @Test("A failed job outlasts its retention while it blocks a group, and the group goes on when it is dropped")
+    func blocked() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("failed", "next")
+            try await leader.stage()
+            let (ownership, delivery) = try await leader.start("failed", by: leader.ledger.worker())
+            _ = try await leader.ledger.complete(
+                "failed", ownership, .discard(JobFailure(.permanent, code: "no", message: "no")))
+            try await leader.store.settle([delivery], isPublished: true)
+            try await leader.ledger.pool.script("update gaia.job set finished_at = finished_at - interval '1 year'")
+            #expect(try await leader.store.retain(pages: 0..<100, Retention(), term: leader.term).removed == 0)
+            try await leader.store.sweepBacklog(of: "test", term: leader.term)
+            #expect(try await leader.rows == ["failed blocked", "next behind"])
+            try await leader.ledger.pool.script("delete from gaia.discarded_job")
+            try await leader.store.sweepBacklog(of: "test", term: leader.term)
+            #expect(try await leader.rows == ["next ready"])
+            #expect(try await leader.store.retain(pages: 0..<100, Retention(), term: leader.term).removed == 1)
+        }
+    }
+
+    @Test("Only a job whose row waits for the leader is published again")
+    func republish() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("ready", "behind")
+            try await leader.stage()
+            try await leader.enqueue("new")
+            for key in ["ready", "behind", "new"] {
+                #expect(try await leader.store.republish(Ledger.identity(key)) == (key == "new"))
+            }
+        }
+    }
+
+    @Test("A job that the worker has given up after a restore runs again before the rest of its group")
+    func abandoned() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("first", "next")
+            try await leader.stage()
+            _ = try await leader.start("first", by: leader.ledger.worker())
+            // As `SQL.abandon` leaves it.
+            try await leader.ledger.pool.script(
+                """
+                update gaia.job set epoch = 0 where key = 'first';
+                select gaia.publish_now('test', 'first');
+                update gaia.backlog set taken_at = taken_at - interval '1 minute'
+                """)
+            try await leader.stage()
+            #expect(try await leader.store.sweepBacklog(of: "test", term: leader.term) == 1)
+            #expect(try await leader.rows == ["first ready", "next behind"])
+        }
+    }
+
+    @Test("An erased person's id leaves the backlog, and the group goes on when their handler has stopped")
+    func erasure() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("running", "waiting", options: "group_name => 'g', subject => 'zoe'")
+            try await leader.enqueue("own", options: "group_name => 'zoe', subject => 'user:zoe'")
+            try await leader.enqueue("other")
+            try await leader.stage()
+            try await leader.ledger.pool.script(
+                """
+                insert into gaia.subject_weight values ('test', 'zoe', 2);
+                select gaia.limit_set('subject.test.zoe', 100)
+                """)
+            let (_, delivery) = try await leader.start("running", by: leader.ledger.worker())
+            #expect(try await leader.store.beginErasure(of: "zoe", patience: .zero) == 0)
+            #expect(try await leader.store.eraseJobs(of: "zoe", patience: .zero) == (3, 0))
+            for table in ["job", "backlog", "lane", "subject_weight", "limit_rule", "limit_bucket"] {
+                #expect(try await leader.texts("select t::text from gaia.\(table) t where t::text like '%zoe%'") == [])
+            }
+            #expect(try await leader.rows == ["running taken", "other behind"])
+            try await leader.store.settle([delivery], isPublished: true)
+            #expect(try await leader.rows == ["other ready"])
+        }
+    }
+
+    @Test("An erasure also removes the copy of an output that a replaced job has")
+    func copiedOutput() async throws {
+        try await Leader.with { leader in
+            try await leader.ledger.pool.script(
+                """
+                select gaia.declare_people('test.do.v1', 'n');
+                select gaia.enqueue('test.do.v1', '{"n":2}', 'replaced', group_name => 'g', debounce => '1 hour')
+                """)
+            try await leader.enqueue("ran", options: "group_name => 'g', debounce => '1 hour'")
+            try await leader.stage()
+            try await leader.ledger.pool.script("update gaia.backlog set not_before = now() where key = 'ran'")
+            let (ownership, delivery) = try await leader.start("ran", by: leader.ledger.worker())
+            _ = try await leader.ledger.complete("ran", ownership, .succeed(output: #""secret""#))
+            try await leader.store.settle([delivery], isPublished: true)
+            #expect(try await leader.texts("select output from gaia.job") == [#""secret""#, #""secret""#])
+            #expect(try await leader.store.beginErasure(of: "1", patience: .zero) == 0)
+            #expect(try await leader.store.eraseJobs(of: "1", patience: .zero) == (2, 0))
+            #expect(try await leader.texts("select output from gaia.job") == ["null", "null"])
+        }
+    }
+}
