@@ -30,9 +30,11 @@ with wanted as (
     returning subsystem, key, not_before
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    -- Jobs that are due now get times a microsecond apart, so that the leader stages them in the order of the request.
+    -- Jobs with the same delay get times a microsecond apart, so that the leader stages them in the order of the request.
     select subsystem, key,
-        coalesce(nullif(not_before, now()), now() - (cardinality($2) - number) * interval '1 microsecond'),
+        coalesce(
+            nullif(not_before, now()) + (number - 1) * interval '1 microsecond',
+            now() - (cardinality($2) - number) * interval '1 microsecond'),
         -- The job of an erased person ends when it is stored.
         case when not_before is null then 'answer' else 'scheduled' end
     from (
