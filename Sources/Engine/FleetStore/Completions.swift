@@ -8,6 +8,8 @@ package struct Completion: Sendable {
     package let token: Int64
     package let attempt: Int
     package let settlement: Settlement
+    /// For its error, if the batch has the completions of several workers.
+    package var workerName: String?
 
     package init(identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement) {
         self.identity = identity
@@ -53,10 +55,11 @@ package struct Waiter: Sendable, Hashable {
 extension FleetStore {
     /// Completes a batch in one round trip. A second one reads the completions back that matched no row, if there are any.
     ///
+    /// - Parameter statements: they run in the same transaction.
     /// - Returns: an answer for each, in the same order.
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again: completions that the lost commit wrote are
     ///   found by their tokens.
-    package func complete(_ completions: [Completion], worker: String) async throws -> [CompletionAnswer] {
+    package func complete(_ completions: [Completion], worker: String, then statements: [(PostgresStatement, [PostgresValue])] = []) async throws -> [CompletionAnswer] {
         if completions.isEmpty { return [] }
         var positions = [JobIdentity: Int](minimumCapacity: completions.count)
         for (index, completion) in completions.enumerated() { positions[completion.identity] = index }
@@ -68,7 +71,7 @@ extension FleetStore {
             [
                 (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
                 (SQL.waiters, [subsystems, keys]),
-            ] + Self.awaitingLimits(completions))
+            ] + statements + Self.awaitingLimits(completions))
         var waiters: [JobIdentity: [Waiter]] = [:]
         for row in results[1] {
             let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
@@ -187,7 +190,7 @@ extension FleetStore {
             case .handBack, .awaitLimit: spent = false
             }
             outputs.append(output)
-            errors.append(failure?.document(attempt: completion.attempt, worker: worker))
+            errors.append(failure?.document(attempt: completion.attempt, worker: completion.workerName ?? worker))
             delays.append(delay)
             spends.append(spent)
         }

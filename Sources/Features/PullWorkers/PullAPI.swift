@@ -14,27 +14,28 @@ final class PullAPI: WebPart {
     /// Has its own connections, so that slow requests cannot hold up heartbeats.
     private let leases: FleetStore
     private let claims: WaitingClaims
-    private let intake: OfferIntake
+    private let intake: PullIntake
     private let configuration: HTTPConfiguration
     private let settings: PullSettings
-    /// `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
-    private let worker: WorkerSettings
+    private let outcomes: PullOutcomes
     private let intakeEnd = AsyncStream.makeStream(of: Never.self)
 
     init(_ context: WebContext) throws {
         (store, leases, configuration) = (context.store, context.reservedStore, context.configuration)
         settings = try context.settings.settings(PullSettings.self)
-        worker = try context.settings.settings(WorkerSettings.self)
-        claims = WaitingClaims(
-            store: store, affinityWait: settings.affinityWait, logger: context.logger)
-        intake = OfferIntake(
+        // `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
+        let worker = try context.settings.settings(WorkerSettings.self)
+        let choices = context.settings.features.pullTypes.map { [settings] in ($0.subsystem, $0.choice(settings)) }
+        claims = WaitingClaims(store: store, choices: choices, logger: context.logger)
+        intake = PullIntake(
             configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
             logger: context.logger)
+        outcomes = PullOutcomes(context, worker, intake: intake)
     }
 
     // MARK: Start, shutdown, health and metrics
 
-    var notifications: [String: AsyncSignal] { [FleetStore.offerChannel: claims.wakeUp] }
+    var notifications: [String: AsyncSignal] { [FleetStore.backlogChannel: claims.wakeUp] }
 
     func run() async {
         async let claiming: Void = claims.run()
@@ -74,7 +75,7 @@ final class PullAPI: WebPart {
     var routes: [RouteGroup] {
         let verbs = PullVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb)", needs: .scoped("work"), query: verb == .claim ? ["wait"] : [],
+                .post, "{worker}/\(verb)", needs: .scoped("work"), query: verb == .claim || verb.members.contains("claim") ? ["wait"] : [],
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
@@ -127,15 +128,15 @@ final class PullAPI: WebPart {
         case .leave:
             try await retryingOnce { try await store.leave(caller) }
             return .json(.ok, Array(#"{"status":"gone"}"#.utf8))
-        case .claim: return try await claim(body, caller, call)
+        case .claim: return .json(.ok, Array(try await claim(body.request(by: caller), call).utf8))
         case .progress: return try await progress(body, caller)
-        case .complete: return try await settle(verb, body, caller) { .succeeded(output: try output(of: $0, $1)) }
-        case .fail: return try await settle(verb, body, caller) { .failed(try $1.failure()) }
+        case .complete: return try await settle(verb, body, caller, call) { .succeeded(output: try output(of: $0, $1)) }
+        case .fail: return try await settle(verb, body, caller, call) { .failed(try $1.failure()) }
         case .snooze:
-            return try await settle(verb, body, caller) {
+            return try await settle(verb, body, caller, call) {
                 .snoozed(JobSnooze(for: try $1.required("for_ms", $1.duration)))
             }
-        case .release: return try await settle(verb, body, caller) { _, _ in .handedBack }
+        case .release: return try await settle(verb, body, caller, call) { _, _ in .handedBack }
         }
     }
 
@@ -157,17 +158,17 @@ final class PullAPI: WebPart {
 
     // MARK: Claims
 
-    private func claim(_ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws -> Response {
-        var request = try PullRequest(
-            caller, id: body.required("request", body.name), jobsMax: body.integer("max", PullLimit.jobs) ?? 1)
-        var answer = try await claim(request)
+    /// - Returns: the answer as JSON.
+    private func claim(_ request: PullRequest, _ call: HTTPCall) async throws -> String {
+        var request = request
+        var answer = try await claims.claim(request)
         if let time = call.wait, answer.jobs.isEmpty, answer.status != "draining" {
             request.poll = answer.poll
             if let later = try await claims.wait(request, atMost: time, call) {
                 answer = later
             } else if !call.disconnect.hasHappened {
                 // The worker's status may have changed meanwhile, or its epoch has ended.
-                answer = try await claim(request)
+                answer = try await claims.claim(request)
             }
         }
         if call.disconnect.hasHappened, !answer.jobs.isEmpty {
@@ -175,11 +176,7 @@ final class PullAPI: WebPart {
             try await store.withdraw(request)
             throw Problem.badRequest("the client closed its side of the connection, so it gets no jobs")
         }
-        return .json(.ok, Array(#"{"status":"\#(answer.status)","jobs":\#(Self.list(answer.jobs))}"#.utf8))
-    }
-
-    private func claim(_ request: PullRequest) async throws -> PullAnswer {
-        try await retryingOnce { try await store.claim(request, affinityWait: settings.affinityWait) }
+        return #"{"status":"\#(answer.status)","jobs":\#(Self.list(answer.jobs))}"#
     }
 
     // MARK: Progress and outcomes
@@ -199,21 +196,24 @@ final class PullAPI: WebPart {
     }
 
     private func settle(
-        _ verb: PullVerb, _ body: DocumentFields, _ caller: PullCaller,
+        _ verb: PullVerb, _ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall,
         _ outcome: (ClaimID, DocumentFields) throws -> Outcome
     ) async throws -> Response {
-        let outcomes = try body.jobs(of: verb).map {
+        let ended = try body.jobs(of: verb).map {
             try PulledOutcome($0, outcome($0, $1), note: $1.note("note") ?? $1.note("message"))
         }
-        let answers = try await retryingOnce {
-            try await store.settle(
-                outcomes, verb: verb.rawValue, by: caller, retryAgeMax: worker.retryAgeMax)
+        let next = try body.json("claim").map {
+            try DocumentFields($0, of: "'claim'", known: PullVerb.claim.members).request(by: caller)
         }
-        for case .written(let attempt, let settlement) in answers {
-            intake.worker?.announce(
-                settlement, of: attempt.job, attempt.ownership, on: attempt.worker, took: attempt.duration)
+        if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
+        let answers = ended.isEmpty ? [] : try await outcomes.end(PullReport(verb, ended, by: caller))
+        let receipts = zip(ended, answers).map { Receipt(claim: $0.claim, state: $1.state) }
+        guard let next else {
+            // The worker may wait in another request, and has a free slot now.
+            claims.wakeUp.notify()
+            return try await response(receipts, caller)
         }
-        return try await response(zip(outcomes, answers).map { Receipt(claim: $0.claim, state: $1.state) }, caller)
+        return Self.response(receipts, claim: try await claim(next, call))
     }
 
     private func output(of claim: ClaimID, _ job: DocumentFields) throws -> String {
@@ -254,7 +254,12 @@ final class PullAPI: WebPart {
                 "this worker does not own \(first.identity) with token \(first.token); nothing was written: stop working on it"
             )
         }
-        return .json(stale == 0 ? .ok : .multiStatus, Array(#"{"jobs":\#(Self.list(receipts.map(\.document)))}"#.utf8))
+        return Self.response(receipts, claim: nil)
+    }
+
+    private static func response(_ receipts: [Receipt], claim: String?) -> Response {
+        let members = #""jobs":\#(list(receipts.map(\.document)))"# + (claim.map { #","claim":\#($0)"# } ?? "")
+        return .json(receipts.contains { $0.state == nil } ? .multiStatus : .ok, Array("{\(members)}".utf8))
     }
 
     private static func list(_ documents: [String]) -> String { "[\(documents.joined(separator: ","))]" }

@@ -11,7 +11,8 @@ package enum PullVerb: String, Sendable, CaseIterable {
         switch self {
         case .renew: ["busy_for_ms", "question"]
         case .claim: ["request", "max"]
-        case .progress, .complete, .fail, .snooze, .release: ["jobs"]
+        case .progress: ["jobs"]
+        case .complete, .fail, .snooze, .release: ["jobs", "claim"]
         case .leave: []
         }
     }
@@ -39,6 +40,11 @@ package enum PullLimit {
     package static let milliseconds = 0...604_800_000
     /// The longest name, in Unicode code points.
     package static let name = 100
+
+    /// The known types of a subsystem, the schema of one in bytes, and its summary in Unicode code points.
+    package static let subsystemTypes = 200
+    package static let schemaBytes = 32_768
+    package static let summary = 500
 
     /// Checks the name of a worker, lesson or capability. Returns what is wrong with it, or nil.
     package static func flaw(inName name: String, lengthMax: Int = PullLimit.name) -> String? {
@@ -71,6 +77,17 @@ extension DocumentFields {
         try integer(member, PullLimit.milliseconds).map { .milliseconds($0) }
     }
 
+    func flag(_ member: String) throws -> Bool? {
+        guard let json = json(member) else { return nil }
+        guard let value = Bool(json.text) else { throw InvalidJobDocument("'\(member)' must be true or false") }
+        return value
+    }
+
+    /// The body of `claim`, or the member `claim` of another request.
+    func request(by caller: PullCaller) throws -> PullRequest {
+        try PullRequest(caller, id: required("request", name), jobsMax: integer("max", PullLimit.jobs) ?? 1)
+    }
+
     func fraction() throws -> Double? {
         guard let json = json("fraction") else { return nil }
         guard let value = Double(json.text), (0...1).contains(value) else {
@@ -90,8 +107,9 @@ extension DocumentFields {
     /// The member `jobs`: the claims that a request is about, each with its other members.
     func jobs(of verb: PullVerb) throws -> [(claim: ClaimID, fields: DocumentFields)] {
         var seen: Set<JobIdentity> = []
+        let (what, known) = ("a job in '\(verb.rawValue)'", ["id", "token"] + verb.jobMembers)
         return try required("jobs", list).map { json in
-            let job = try DocumentFields(json, of: "a job in '\(verb)'", known: ["id", "token"] + verb.jobMembers)
+            let job = try DocumentFields(json, of: what, known: known)
             let id = try job.required("id") { try job.string($0) }
             guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem),
                 Job.flaw(inKey: identity.key) == nil
@@ -137,12 +155,20 @@ extension PullProfile {
         let body = try DocumentFields(
             json, of: "a registration",
             known: [
-                "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous",
+                "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous", "continues", "types",
             ])
         let name = try body.required("name", body.name)
+        let types = try body.list("types")?.map { try TypeEntry($0) }
+        let typed = types?.map { String($0.name.prefix { $0 != "." }) }
         try self.init(
             name: name, host: body.required("host", body.name),
-            subsystems: Set(body.names("subsystems") ?? credential.subsystems(of: name)).sorted())
+            subsystems: Set(body.names("subsystems") ?? typed ?? credential.subsystems(of: name)).sorted())
+        if let types, let typed, Set(typed).sorted() != subsystems || Set(types.map(\.name)).count != max(1, types.count) {
+            throw InvalidJobDocument(
+                "'types' must have each type once, at least one of each subsystem in 'subsystems', and none of other subsystems")
+        }
+        self.types = types
+        continues = try body.flag("continues") ?? false
         if self.subsystems.isEmpty {
             throw InvalidJobDocument("'subsystems' is empty, or your grants name none; name one")
         }
@@ -157,5 +183,26 @@ extension PullProfile {
             return try Hours(
                 lesson: entry.required("lesson", entry.name), from: entry.time("from"), to: entry.time("to"))
         }
+    }
+}
+
+extension PullProfile.TypeEntry {
+    /// Reads an entry of `types`.
+    fileprivate init(_ json: RawJSON) throws {
+        let entry = try DocumentFields(
+            json, of: "an entry of 'types'", known: ["name", "schema", "summary", "max_attempts", "repeatable"])
+        let name = try entry.required("name") { try entry.string($0) }
+        do { self.init(try JobType(validating: name).name) } catch { throw InvalidJobDocument("'types': \(error)") }
+        schema = entry.json("schema") ?? schema
+        guard schema.members != nil, schema.text.utf8.count <= PullLimit.schemaBytes else {
+            throw InvalidJobDocument(
+                "the 'schema' of \(name) must be a JSON Schema: an object of at most \(PullLimit.schemaBytes) bytes")
+        }
+        summary = try entry.string("summary") ?? ""
+        if !summary.isEmpty, let flaw = PullLimit.flaw(inName: summary, lengthMax: PullLimit.summary) {
+            throw InvalidJobDocument("the 'summary' of \(name) \(flaw)")
+        }
+        attemptsMax = try entry.integer("max_attempts", 1...1_000)
+        isRepeatable = try entry.flag("repeatable")
     }
 }

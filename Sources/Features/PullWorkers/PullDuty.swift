@@ -6,14 +6,11 @@ import FleetStore
 import Logging
 import Synchronization
 
-/// Looks after the jobs of pull workers: offers those of dead workers again, ends claims without progress, reports jobs that
-/// nobody can take, measures, and deletes old rows.
+/// Ends the claims of pull workers that report no progress, counts the workers, and deletes old receipts.
 final class PullDuty: Duty {
     private struct State {
         var watch = ClaimWatch()
         var tidyAt = ContinuousClock.now
-        /// The reasons that were last logged.
-        var stuck: [String] = []
     }
 
     private let store: FleetStore
@@ -25,8 +22,6 @@ final class PullDuty: Duty {
 
     static let interval: Duration = .milliseconds(500)
     static let tidyInterval: Duration = .seconds(10)
-    /// The most offers that go back to the broker in one round.
-    static let batchMax = 1_000
 
     init(_ context: DutyContext) {
         (store, publisher, record, logger) = (context.store, context.publisher, context.record, context.logger)
@@ -35,18 +30,14 @@ final class PullDuty: Duty {
     var name: String { "pull" }
 
     func round(term: Int64) async throws -> Duration {
-        let rescued = try await store.rescueClaims(term: term)
-        record.count(.rescued, rescued)
-        if rescued > 0 { logger.notice("\(rescued) jobs of dead pull workers were rescued") }
         try await expireClaims(term: term)
-        let returned = try await store.returnOffers(term: term, atMost: Self.batchMax)
         if state.withLock({ $0.tidyAt <= .now }) {
             state.withLock { $0.tidyAt = .now + Self.tidyInterval }
-            try await measure()
-            try await store.tidyClaims(term: term)
-            try await reportStuckOffers()
+            let workers = Double(try await store.pullWorkerStates().count)
+            record.measured(by: name, [("pull_workers", "Pull workers and sessions that have a lease.", workers)])
+            try await store.tidyReceipts(term: term)
         }
-        return rescued + returned > 0 ? .zero : Self.interval
+        return Self.interval
     }
 
     private func expireClaims(term: Int64) async throws {
@@ -55,11 +46,12 @@ final class PullDuty: Duty {
         for (claim, failure) in state.withLock({ $0.watch.expired(claims, at: .now) }) {
             do {
                 guard
-                    case .written(let attempt, let settlement) = try await store.expire(
+                    case .written(let attempt, let settlement, _, _) = try await store.expire(
                         claim, with: failure, term: term)
                 else { continue }
                 logger.notice(
                     "\(settlement.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
+                if settlement.state.isFinal { continue }
                 events += settlement.events(
                     attempt.job, attempt: attempt.ownership.attempt, worker: attempt.worker,
                     took: attempt.ownership.age, slow: .zero)
@@ -71,34 +63,13 @@ final class PullDuty: Duty {
         // Events are published once, whatever the outcome. The ledger has the facts.
         if !events.isEmpty, publisher.isOpen { _ = await publisher.publish(events) }
     }
-
-    private func measure() async throws {
-        let state = try await store.pullState()
-        record.measured(
-            by: name,
-            [
-                ("pull_workers", "Pull workers and sessions that have a lease.", Double(state.workers)),
-                ("offers", "Jobs that wait for a pull worker.", Double(state.offers)),
-                ("offer_seconds", "Age of the oldest job that waits for a pull worker.", state.offerSeconds),
-                ("stuck_offer_seconds", "Age of the oldest job that no live pull worker can take.", state.stuckSeconds),
-            ])
-    }
-
-    /// Logs each reason once, when it appears.
-    private func reportStuckOffers() async throws {
-        let stuck = try await store.stuckOffers().filter { $0.oldest >= Self.tidyInterval }
-        let known = state.withLock { exchange(&$0.stuck, with: stuck.map(\.reason)) }
-        for offers in stuck where !known.contains(offers.reason) {
-            logger.warning("\(offers.jobs) jobs of \(offers.subsystem) wait, but \(offers.reason)")
-        }
-    }
 }
 
 /// Decides which claims of pull workers have expired. As in `WorkerWatch`, only the leader's monotonic clock counts, so a wrong
 /// clock never takes a job from a worker. A new leader starts to count at zero.
 package struct ClaimWatch: Sendable {
     private struct Observation {
-        var extensions: Int64
+        var reportedAt: String?
         /// The time since the claim, and since its last progress.
         var held = Duration.zero
         var idle = Duration.zero
@@ -120,10 +91,10 @@ package struct ClaimWatch: Sendable {
         let gap = now - (exchange(&checkedAt, with: now) ?? now)
         let before = exchange(&observations, with: [:])
         return claims.compactMap { claim in
-            var seen = Observation(extensions: claim.extensions)
+            var seen = Observation(reportedAt: claim.reportedAt)
             if let last = before[claim.id] {
                 seen.held = last.held + gap
-                if last.extensions == claim.extensions { seen.idle = last.idle + min(gap, Self.gapMax) }
+                if last.reportedAt == claim.reportedAt { seen.idle = last.idle + min(gap, Self.gapMax) }
             }
             observations[claim.id] = seen
             if let deadline = claim.deadline, seen.held >= deadline {

@@ -54,8 +54,7 @@ extension JobDefinition {
         init(from decoder: any Decoder) {}
     }
 
-    /// Takes all jobs of a subsystem whose payloads only its pull workers know. Metrics count them as `SUBSYSTEM.any.v1`, because
-    /// producers can use any number of types.
+    /// Takes all jobs of a subsystem whose payloads only its pull workers know.
     static func anyPayload(of subsystem: String) throws(JobTypeError) -> JobDefinition {
         JobDefinition(pulled: AnyParameters.self, summary: "", retry: RetryPolicy())
             .renamed(try JobType(validating: "\(subsystem).any.v1"))

@@ -4,10 +4,10 @@ import FleetWeb
 import Logging
 import Synchronization
 
-/// Claim requests that wait for a job (long polls).
+/// The claims of one process, and those that wait for a job (long polls).
 ///
 /// If each tried again whenever a job arrives, one job would cost hundreds of statements. Instead one task asks the ledger which
-/// of the waiting workers fit the open offers, and claims only for them. The web host bounds their number.
+/// of the waiting workers fit the ready jobs, and claims only for them. The web host bounds their number.
 final class WaitingClaims: Sendable {
     private struct Waiter {
         let request: PullRequest
@@ -33,7 +33,8 @@ final class WaitingClaims: Sendable {
     }
 
     private let store: FleetStore
-    private let affinityWait: Duration
+    private let choices: [(subsystem: String, choice: any PullChoice)]
+    private let merger: RequestMerger<PullRequest, PullAnswer>
     private let logger: Logger
     private let state = Mutex(State())
     /// Notify it when a waiting claim may succeed.
@@ -41,11 +42,24 @@ final class WaitingClaims: Sendable {
 
     /// How often to look without a notification. There is none when a reservation, a pause or a busy time ends.
     private static let interval: Duration = .milliseconds(250)
-    /// The most claims at once.
+    /// The most claims at once for one type.
     private static let claimsMax = 16
 
-    init(store: FleetStore, affinityWait: Duration, logger: Logger) {
-        (self.store, self.affinityWait, self.logger) = (store, affinityWait, logger)
+    init(store: FleetStore, choices: [(subsystem: String, choice: any PullChoice)], logger: Logger) {
+        (self.store, self.choices, self.logger) = (store, choices, logger)
+        merger = RequestMerger(
+            together: { try await store.claim(together: $0) },
+            alone: { try await store.claim($0, choices: choices.map(\.choice)) })
+    }
+
+    /// Claims without waiting.
+    func claim(_ request: PullRequest) async throws -> PullAnswer {
+        // A choice serves one worker at a time. If the grants allow nothing else, a shared statement need not find that out.
+        let isChosen = request.caller.credential.scopes.allSatisfy { scope in
+            choices.contains { $0.subsystem == scope.prefix { $0 != "@" } }
+        }
+        guard isChosen else { return try await merger.send(request) }
+        return try await retryingOnce { try await store.claim(request, choices: choices.map(\.choice)) }
     }
 
     var count: Int { state.withLock(\.waiters.count) }
@@ -100,25 +114,29 @@ final class WaitingClaims: Sendable {
     /// Claims for waiting workers until the task is cancelled.
     func run() async {
         while !Task.isCancelled {
+            var pause = Self.interval
             do {
-                if try await round() { continue }
+                pause = min(pause, try await round() ?? pause)
             } catch {
                 // Each request tries once more at the end of its time, and reports the error.
-                logger.debug("waiting claims could not be matched with offers: \(error)")
+                logger.debug("waiting claims could not be matched with jobs: \(error)")
             }
-            await wakeUp.wait(atMost: Self.interval)
+            if pause > .zero { await wakeUp.wait(atMost: pause) }
         }
     }
 
-    /// - Returns: whether a wait has ended. Then there may be jobs for others too.
-    private func round() async throws -> Bool {
+    /// - Returns: when to look again: at once if a wait has ended, since there may be jobs for others too.
+    private func round() async throws -> Duration? {
         let waiting = state.withLock(\.order)
-        if waiting.isEmpty { return false }
-        let chosen = Set(
-            try await store.match(waiting.map(\.worker), affinityWait: affinityWait, atMost: Self.claimsMax))
-        return await withTaskGroup(of: Bool.self) { group in
+        if waiting.isEmpty { return nil }
+        let match = try await store.match(waiting.map(\.worker), atMost: Self.claimsMax)
+        var chosen = Set(match.workers)
+        for (_, choice) in choices {
+            chosen.formUnion(try await choice.match(waiting.map(\.worker), atMost: Self.claimsMax, in: store))
+        }
+        return await withTaskGroup(of: Bool.self) { [chosen] group in
             for (worker, number) in waiting where chosen.contains(worker) { group.addTask { await self.claim(number) } }
-            return await group.reduce(false) { $0 || $1 }
+            return await group.reduce(false) { $0 || $1 } ? .zero : match.wait
         }
     }
 
@@ -130,7 +148,7 @@ final class WaitingClaims: Sendable {
         guard let waiter else { return true }
         var isAnswered = true
         do {
-            let answer = try await store.claim(waiter.request, affinityWait: affinityWait)
+            let answer = try await claim(waiter.request)
             if answer.jobs.isEmpty { isAnswered = false } else { waiter.answer.yield(answer) }
         } catch {
             waiter.answer.finish(throwing: error)

@@ -1,5 +1,9 @@
 -- Pull workers: their claims, and how these end.
 
+-- name: pullShared
+-- This transaction serves many requests, so it waits only a moment for a lock that one of them needs.
+select set_config('lock_timeout', '250ms', true);
+
 -- name: pullClaimCheck
 -- Fails with the reason for which `SQL.pullClaim` leaves out a request.
 -- $1 principal, $2 scopes, $3 worker, $4 epoch, $5 poll, $6 at most

@@ -47,12 +47,12 @@ package struct SessionRecord: Sendable, Codable {
 extension FleetStore {
     /// Up to 10,000 live pull workers, sorted by name.
     ///
-    /// - Parameter onlyTasks: whether to leave out the workers and jobs of other subsystems than `session`.
-    package func sessions(named name: String? = nil, onlyTasks: Bool = false, atMost limit: Int = 10_000) async throws
+    /// - Parameter subsystem: leaves out the workers and jobs of other subsystems.
+    package func sessions(named name: String? = nil, of subsystem: String? = nil, atMost limit: Int = 10_000) async throws
         -> [SessionRecord]
     {
-        try await pool.execute(SQL.sessionList, [name.map { .text($0) } ?? .null, .bool(onlyTasks), .limit(limit)]).map
-        {
+        let filters: [PostgresValue] = [name, subsystem].map { $0.map { .text($0) } ?? .null }
+        return try await pool.execute(SQL.sessionList, filters + [.limit(limit)]).map {
             try JSONDecoder().decode(SessionRecord.self, from: Data($0.get(0, as: String.self).utf8))
         }
     }

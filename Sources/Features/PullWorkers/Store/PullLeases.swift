@@ -18,6 +18,25 @@ package struct PullProfile: Sendable, Encodable {
         }
     }
 
+    /// A type that the worker runs.
+    package struct TypeEntry: Sendable, Encodable {
+        package var name: String
+        package var summary = ""
+        /// The JSON Schema of its payload.
+        package var schema = RawJSON(unchecked: "{}")
+        /// Nil for the settings of its subsystem.
+        package var attemptsMax: Int?
+        package var isRepeatable: Bool?
+
+        package init(_ name: String) { self.name = name }
+
+        enum CodingKeys: String, CodingKey {
+            case name, summary, schema
+            case attemptsMax = "max_attempts"
+            case isRepeatable = "repeatable"
+        }
+    }
+
     /// Unique among live pull workers.
     package var name: String
     package var host: String
@@ -34,6 +53,10 @@ package struct PullProfile: Sendable, Encodable {
     package var zone = "UTC"
     /// The id under which this process lost its lease. Its jobs then do not count as having killed it.
     package var previous: Int64?
+    /// Whether it goes on with the jobs of a live worker with its name. Otherwise these jobs count as crashed.
+    package var continues = false
+    /// It gets only jobs of these types. Nil for all.
+    package var types: [TypeEntry]?
 
     package init(name: String, host: String, subsystems: [String]) {
         (self.name, self.host, self.subsystems) = (name, host, subsystems)
@@ -46,10 +69,16 @@ package struct PullCredential: Sendable {
     /// Those of its grants `work:`, such as `video`, `video@gpu-1` or `*`.
     package let scopes: [String]
 
-    package init(principal: String, scopes: [String]) { (self.principal, self.scopes) = (principal, scopes) }
-
     /// A principal can be the id of a person, so the ledger gets only its hash.
-    var values: [PostgresValue] { [.text(Digest.sha256(principal)), .textArray(scopes)] }
+    fileprivate let hash: String
+
+    package init(principal: String, scopes: [String]) {
+        // No worker has a line break in its name, and statements for many requests take one scope per line.
+        (self.principal, self.scopes) = (principal, scopes.filter { !$0.utf8.contains(0x0A) })
+        hash = Digest.sha256(principal)
+    }
+
+    var values: [PostgresValue] { [.text(hash), .textArray(scopes)] }
 
     /// The subsystems that the grants name for a worker. If there are none, those for other names, so that the error names a grant.
     func subsystems(of worker: String) -> [String] {
@@ -71,6 +100,16 @@ package struct PullCaller: Sendable {
     /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
     func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
         (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .int32(owner.epoch) : .null])
+    }
+}
+
+extension [PullCaller] {
+    /// Principals, scopes, workers and epochs.
+    var values: [PostgresValue] {
+        [
+            .textArray(map(\.credential.hash)), .textArray(map { $0.credential.scopes.joined(separator: "\n") }),
+            .int64Array(map(\.owner.worker)), .int32Array(map(\.owner.epoch)),
+        ]
     }
 }
 
@@ -112,19 +151,34 @@ package struct PullRefusal: ExitStatusError, Sendable, CustomStringConvertible {
 /// The leases of pull workers. Each method can be called again if its answer was lost, and throws ``PullRefusal`` or
 /// `PostgresError`.
 extension FleetStore {
-    /// Registers a pull worker. If a live worker has this name and host, the caller becomes that worker.
+    /// Registers a pull worker. If a live worker has this name and host, the caller takes its place: see ``PullProfile/continues``.
     ///
     /// - Returns: its epoch, and the jobs that it already has, each as JSON.
     package func register(
         _ profile: PullProfile, with credential: PullCredential, lease: Duration,
         workersMax: Int = PullSettings().workersMax
     ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
-        let document = String(decoding: try JSONEncoder().encode(profile), as: UTF8.self)
-        let values: [PostgresValue] = [
-            .text(document), .text(FleetModel.version), .int64(lease.milliseconds), .int32(Int32(workersMax)),
+        func json(_ value: some Encodable) throws -> PostgresValue {
+            .text(String(decoding: try JSONEncoder().encode(value), as: UTF8.self))
+        }
+        var profile = profile
+        let types = profile.types.take() ?? []
+        let schemas = Dictionary(types.map { ($0.name, $0.schema.text) }) { $1 }
+        let values: [PostgresValue] = try [
+            json(profile), json(schemas), .text(FleetModel.version), .int64(lease.milliseconds), .int32(Int32(workersMax)),
         ]
-        let row = try await refusable([(SQL.pullRegister, credential.values + values)])[0].only()
-        return try (WorkerEpoch(worker: row.get(0), epoch: row.get(1)), row.get(2))
+        var statements = [(SQL.pullRegister, credential.values + values)]
+        if !types.isEmpty {
+            let columns: [PostgresValue] = [
+                .textArray(types.map(\.name)), .textArray(types.map(\.summary)), .textArray(types.map(\.schema.text)),
+                .int32Array(types.map { $0.attemptsMax.map { Int32(clamping: $0) } }), .boolArray(types.map(\.isRepeatable)),
+            ]
+            let bound: [PostgresValue] = [.textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes))]
+            statements += [(SQL.pullTypes, columns), (SQL.pullTypesCheck, bound)]
+        }
+        let row = try await refusable(statements)[0].only()
+        let owner = try WorkerEpoch(worker: row.get(0), epoch: row.get(1))
+        return (owner, try await claimedJobs([(owner, nil)])[0])
     }
 
     /// Renews a lease. That does not extend the worker's claims.
@@ -147,7 +201,7 @@ extension FleetStore {
         ])[2].only().get(0)
     }
 
-    /// Ends a lease. The worker's jobs are offered to others at once, unless they must not be repeated.
+    /// Ends a lease. The worker's jobs go to others at once, unless they must not be repeated.
     package func leave(_ caller: PullCaller) async throws {
         let answers = try await refusable([
             caller.check(epoch: false), Self.releasing(caller.owner), (SQL.pullLeft, caller.owner.values),

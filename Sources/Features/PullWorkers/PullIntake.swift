@@ -8,11 +8,11 @@ import Logging
 import ServiceLifecycle
 import Synchronization
 
-/// Moves the jobs of pull subsystems from the broker to `gaia.offer`, and answers repeats of jobs that have ended.
+/// Moves the jobs of pull subsystems from the broker to `gaia.backlog`, and answers repeats of jobs that have ended.
 ///
-/// An ordinary ``Worker`` does this, except that it offers a job where it would claim it. So repeats, conflicts, invalid messages
+/// An ordinary ``Worker`` does this, except that it stores a job where it would claim it. So repeats, conflicts, invalid messages
 /// and lost queues are handled by the same code for all jobs. When the pull subsystems change, the worker is replaced.
-final class OfferIntake: Sendable {
+final class PullIntake: Sendable {
     private let configuration: HTTPConfiguration
     private let workers: WorkerSettings
     private let types: [PullType]
@@ -75,10 +75,7 @@ final class OfferIntake: Sendable {
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
         (settings.shared, settings.slow) = (configuration.shared, workers.slow)
-        settings.intake = BacklogIntake(openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem))) {
-            [types] in
-            try await $0.offer($1, by: $2, types: types)
-        }
+        settings.intake = BacklogIntake(openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)))
         let definitions = try subsystems.map { name in
             try types.first { $0.subsystem == name }?.definition ?? .anyPayload(of: name)
         }

@@ -1,0 +1,77 @@
+import FleetWeb
+import PostgresClient
+import Synchronization
+
+/// Sends requests that arrive together to the ledger in shared statements, one batch at a time. A request that finds no batch in
+/// progress does not wait. The task of the first request of each batch runs it.
+///
+/// One request must not harm the others. So a batch waits only a moment for a lock, and if it fails, each request is sent alone.
+final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
+    private typealias Waiter = (request: Request, turn: CheckedContinuation<Turn, Never>)
+
+    private enum Turn {
+        case run(others: [Waiter])
+        case answered(Result<Answer, any Error>)
+        case alone
+    }
+
+    private let together: @Sendable ([Request]) async throws -> [Answer?]
+    private let alone: @Sendable (Request) async throws -> Answer
+    /// Nil while no batch is in progress. The web host bounds the number of requests.
+    private let waiting = Mutex<[Waiter]?>(nil)
+
+    private static var batchMax: Int { 32 }
+
+    /// - Parameter together: answers nil for a request that must be sent alone.
+    init(
+        together: @escaping @Sendable ([Request]) async throws -> [Answer?],
+        alone: @escaping @Sendable (Request) async throws -> Answer
+    ) {
+        (self.together, self.alone) = (together, alone)
+    }
+
+    func send(_ request: Request) async throws -> Answer {
+        var turn = await withCheckedContinuation { (turn: CheckedContinuation<Turn, Never>) in
+            let isFirst = waiting.withLock { waiting in
+                let isFirst = waiting == nil
+                if isFirst { waiting = [] } else { waiting?.append((request, turn)) }
+                return isFirst
+            }
+            if isFirst { turn.resume(returning: .run(others: [])) }
+        }
+        if case .run(let others) = turn {
+            let turns = await run([request] + others.map(\.request))
+            startNextBatch()
+            for (other, turn) in zip(others, turns.dropFirst()) { other.turn.resume(returning: turn) }
+            turn = turns[0]
+        }
+        if case .answered(let answer) = turn { return try answer.get() }
+        return try await retryingOnce { try await alone(request) }
+    }
+
+    private func run(_ batch: [Request]) async -> [Turn] {
+        do {
+            return try await together(batch).map { $0.map { .answered(.success($0)) } ?? .alone }
+        } catch let error as PostgresError where Self.isOutage(error) && !Task.isCancelled {
+            // The requests that wait must not sit through one timeout after the other.
+            for waiter in waiting.withLock({ exchange(&$0, with: []) }) ?? [] { waiter.turn.resume(returning: .alone) }
+            return batch.map { _ in .answered(.failure(error)) }
+        } catch {
+            // The request that has caused the error gets it again.
+            return batch.map { _ in .alone }
+        }
+    }
+
+    private static func isOutage(_ error: PostgresError) -> Bool {
+        error.sqlState == nil && ![.connectionLost, .outcomeUnknown, .decoding].contains(error.kind)
+    }
+
+    private func startNextBatch() {
+        let batch = waiting.withLock { waiting in
+            let batch = Array(waiting?.prefix(Self.batchMax) ?? [])
+            if batch.isEmpty { waiting = nil } else { waiting?.removeFirst(batch.count) }
+            return batch
+        }
+        batch.first?.turn.resume(returning: .run(others: Array(batch.dropFirst())))
+    }
+}
