@@ -59,7 +59,9 @@ extension FleetStore {
     /// - Returns: an answer for each, in the same order.
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again: completions that the lost commit wrote are
     ///   found by their tokens.
-    package func complete(_ completions: [Completion], worker: String, then statements: [(PostgresStatement, [PostgresValue])] = []) async throws -> [CompletionAnswer] {
+    package func complete(
+        _ completions: [Completion], worker: String, then statements: [(PostgresStatement, [PostgresValue])] = []
+    ) async throws -> [CompletionAnswer] {
         if completions.isEmpty { return [] }
         var positions = [JobIdentity: Int](minimumCapacity: completions.count)
         for (index, completion) in completions.enumerated() { positions[completion.identity] = index }

@@ -10,26 +10,22 @@ package struct BacklogIntake: Sendable {
     package init(openSubsystems: Set<String>) { self.openSubsystems = openSubsystems }
 }
 
-/// An intake counts the attempts of remote workers as its own, and publishes their events. So metrics, alerts
+/// An intake counts the attempts of remote workers as its own, and publishes their progress. So metrics, alerts
 /// and `gaia top` include them.
 extension Worker {
     /// The most publications that can wait for the broker before further events are dropped.
     private static let backlogMax = 10_000
 
-    package func announce(
-        _ settlement: Settlement, of job: Job, _ ownership: Ownership, on worker: String, took duration: Duration
-    ) {
-        if let definition = definitions[job.type.name] ?? definitions[job.type.subsystem] {
-            jobMetrics.of(definition.type).took(duration, .run)
-            jobMetrics.of(definition.type).ended(JobMetrics.Outcome(settlement))
+    /// - Parameter type: the type in the metrics. Nil for that of the subsystem's definition.
+    package func count(_ settlement: Settlement, of job: Job, as type: JobType?, attempt: Int, took duration: Duration)
+    {
+        if let metrics = (type ?? definitions[job.type.subsystem]?.type).map(jobMetrics.of) {
+            metrics.took(duration, .run)
+            metrics.ended(JobMetrics.Outcome(settlement))
         }
-        note(settlement, job.identity, attempt: ownership.attempt) {
-            .job(job.identity, attempt: ownership.attempt, traceparent: job.traceparent)
+        note(settlement, job.identity, attempt: attempt) {
+            .job(job.identity, attempt: attempt, traceparent: job.traceparent)
         }
-        let events = settlement.events(
-            job, attempt: ownership.attempt, worker: worker, took: ownership.age,
-            slow: configuration.slow)
-        if !events.isEmpty, hasRoomForEvents { feed(.events(events)) }
     }
 
     /// - Parameter progress: as JSON.

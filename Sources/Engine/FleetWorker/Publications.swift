@@ -58,13 +58,33 @@ extension Publication {
     package init(
         _ settled: SettledRun, finishedAt: String?, attempt: Int, _ waiters: [Waiter], worker: String, slow: Duration
     ) {
-        self.init()
+        let ownership = settled.run.ownership
+        self.init(
+            settled.settlement, of: settled.run.arrival.job, ownership,
+            took: ownership.age + (settled.ended - settled.run.startedAt),
+            finishedAt: finishedAt, attempt: attempt, waiters, worker: worker, slow: slow)
         self.settledRun = settled
-        let (job, ownership) = (settled.run.arrival.job, settled.run.ownership)
-        let settlement = settled.settlement
-        bestEffort = settlement.events(
-            job, attempt: ownership.attempt, worker: worker,
-            took: ownership.age + (settled.ended - settled.run.startedAt), slow: slow)
+    }
+
+    /// The same for an attempt of a remote worker.
+    package init(
+        remote settlement: Settlement, of job: Job, _ ownership: Ownership, finishedAt: String?, _ waiters: [Waiter],
+        worker: String, slow: Duration
+    ) {
+        self.init(
+            settlement, of: job, ownership, took: ownership.age, finishedAt: finishedAt, attempt: ownership.attempt,
+            waiters,
+            worker: worker, slow: slow)
+        setTraceparent(job.traceparent)
+    }
+
+    private init(
+        _ settlement: Settlement, of job: Job, _ ownership: Ownership, took: Duration, finishedAt: String?,
+        attempt: Int,
+        _ waiters: [Waiter], worker: String, slow: Duration
+    ) {
+        self.init()
+        bestEffort = settlement.events(job, attempt: ownership.attempt, worker: worker, took: took, slow: slow)
         guard settlement.state.isFinal else { return }
         var output: String?
         if case .succeed(let value) = settlement { output = value }

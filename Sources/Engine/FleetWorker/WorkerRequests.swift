@@ -45,7 +45,12 @@ extension Worker {
             note(answers, batch)
             return .claims(batch, answers, owner, isRepeat: true)
         case .store(let batch, let owner):
-            let answers = try await batchStore.store(batch.map(\.claim), by: owner)
+            // An intake does not know how many attempts a type has. With 0, the first claim decides.
+            let requests = batch.map {
+                configuration.mode == .intake
+                    ? ClaimRequest(job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0) : $0.claim
+            }
+            let answers = try await batchStore.store(requests, by: owner)
             for (arrival, answer) in zip(batch, answers) {
                 // Here every new job counts as parked, so that answer is no repeat.
                 if case .parked = answer { continue }

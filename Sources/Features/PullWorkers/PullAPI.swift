@@ -75,7 +75,8 @@ final class PullAPI: WebPart {
     var routes: [RouteGroup] {
         let verbs = PullVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb)", needs: .scoped("work"), query: verb == .claim || verb.members.contains("claim") ? ["wait"] : [],
+                .post, "{worker}/\(verb)", needs: .scoped("work"),
+                query: verb == .claim || verb.members.contains("claim") ? ["wait"] : [],
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }

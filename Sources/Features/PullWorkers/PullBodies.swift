@@ -155,7 +155,8 @@ extension PullProfile {
         let body = try DocumentFields(
             json, of: "a registration",
             known: [
-                "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous", "continues", "types",
+                "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous",
+                "continues", "types",
             ])
         let name = try body.required("name", body.name)
         let types = try body.list("types")?.map { try TypeEntry($0) }
@@ -163,9 +164,12 @@ extension PullProfile {
         try self.init(
             name: name, host: body.required("host", body.name),
             subsystems: Set(body.names("subsystems") ?? typed ?? credential.subsystems(of: name)).sorted())
-        if let types, let typed, Set(typed).sorted() != subsystems || Set(types.map(\.name)).count != max(1, types.count) {
+        if let types, let typed,
+            Set(typed).sorted() != subsystems || Set(types.map(\.name)).count != max(1, types.count)
+        {
             throw InvalidJobDocument(
-                "'types' must have each type once, at least one of each subsystem in 'subsystems', and none of other subsystems")
+                "'types' must have each type once, at least one of each subsystem in 'subsystems', and none of other subsystems"
+            )
         }
         self.types = types
         continues = try body.flag("continues") ?? false

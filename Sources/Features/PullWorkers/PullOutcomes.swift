@@ -45,20 +45,21 @@ final class PullOutcomes: Sendable {
     func end(_ report: PullReport) async throws -> [PullReceipt] {
         let receipts = try await completions.send(report)
         let publications = receipts.map(publication)
-        let published = await publish(publications.map { $0.required + $0.bestEffort })
+        let published = await publish(publications.map { $0.map { $0.required + $0.bestEffort } ?? [] })
         do {
-            try await store.answered(zip(publications, published).flatMap { $1 ? $0.waiters : [] })
+            try await store.answered(zip(publications, published).flatMap { $1 ? $0?.waiters ?? [] : [] })
             let deliveries = zip(receipts, published).compactMap { $0.delivery(isPublished: $1, verb: report.verb) }
             if !deliveries.isEmpty { try await settlements.send(deliveries) }
         } catch {
-            logger.warning("the outcomes of \(receipts.count) jobs are stored, but the leader must settle them: \(error)")
+            logger.warning(
+                "the outcomes of \(receipts.count) jobs are stored, but the leader must settle them: \(error)")
         }
         return receipts
     }
 
-    private func publication(_ receipt: PullReceipt) -> Publication {
+    private func publication(_ receipt: PullReceipt) -> Publication? {
         guard case .written(let attempt, let settlement, let finishedAt, let waiters) = receipt else {
-            return Publication()
+            return nil
         }
         intake.worker?.count(
             settlement, of: attempt.job, as: countedType(attempt.job.type), attempt: attempt.ownership.attempt,
@@ -79,7 +80,9 @@ final class PullOutcomes: Sendable {
     /// - Returns: for each job, whether the broker has confirmed all its messages.
     private func publish(_ messages: [[AMQPMessage]]) async -> [Bool] {
         let all = Array(messages.joined())
-        guard !all.isEmpty, publisher.isOpen, bypassedUntil.withLock({ $0 <= .now }) else { return messages.map(\.isEmpty) }
+        guard !all.isEmpty, publisher.isOpen, bypassedUntil.withLock({ $0 <= .now }) else {
+            return messages.map(\.isEmpty)
+        }
         var outcomes = await withTaskGroup(of: [AMQPPublishOutcome]?.self) { group in
             group.addTask { await self.publisher.publish(all) }
             group.addTask {

@@ -54,12 +54,10 @@ package struct PullWorkersFeature: Feature {
         return [Erasure(name, .expires, detail)]
     }
 
-    package var faults: [Fault] { [.offersStuck, .sessionWaiting] }
+    package var faults: [Fault] { [.sessionWaiting] }
 
     package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
-        PullStatus(
-            affinityWait: try settings.settings(PullSettings.self).affinityWait,
-            webSubsystems: settings.features.pullTypes.map(\.subsystem))
+        PullStatus(webSubsystems: settings.features.pullTypes.map(\.subsystem))
     }
 
     package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {

@@ -19,7 +19,7 @@ struct SessionAPI: WebPart {
             if !call.caller.scopes(of: "work").contains(where: { $0.hasPrefix("\(subsystem)@") }) {
                 try call.caller.require(Grant("work", subsystem))
             }
-            let sessions = try await retryingOnce { try await store.sessions(onlyTasks: true) }
+            let sessions = try await retryingOnce { try await store.sessions(of: "session") }
             return .json(.ok, Array(try JSONEncoder().encode(["sessions": sessions])))
         }
         return [RouteGroup("/v1/sessions", isCrossOrigin: true, [list])]

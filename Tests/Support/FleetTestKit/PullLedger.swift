@@ -40,16 +40,34 @@ package struct PullLedger: Sendable {
         _ key: String, lesson: String? = nil, priority: Int? = nil, capabilities: [String]? = nil,
         paths: [String]? = nil
     ) async throws -> String {
-        let job = try Job(
-            SessionTask(title: key, lesson: lesson, priority: priority, capabilities: capabilities, paths: paths),
-            key: key)
-        let request = ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)
-        return try await store.offer([request], by: intake, types: [SessionTask.pullType])[0].word
+        var job = try Job(SessionTask(title: key, lesson: lesson, capabilities: capabilities, paths: paths), key: key)
+        job.priority = priority ?? 0
+        return try await offer(job)
+    }
+
+    /// Stores a job as the intake does.
+    @discardableResult
+    package func offer(_ job: Job) async throws -> String {
+        let request = ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: job.attemptsMax ?? 0)
+        return try await store.store([request], by: intake)[0].word
+    }
+
+    /// Stores jobs of the subsystem `test`, in this order. Call `serveByPull` first.
+    package func offer(_ keys: [String], type: JobType = "test.work.v1") async throws {
+        for key in keys { try await offer(Job(type: type, key: key, payload: Array("{}".utf8))) }
+    }
+
+    /// Registers a worker of the subsystem `test`.
+    package func worker(_ name: String, configure: (inout PullProfile) -> Void = { _ in }) async throws -> PullCaller {
+        try await session(name) {
+            ($0.subsystems, $0.continues) = (["test"], false)
+            configure(&$0)
+        }
     }
 
     package func session(_ name: String, configure: (inout PullProfile) -> Void = { _ in }) async throws -> PullCaller {
         var profile = PullProfile(name: name, host: "here", subsystems: ["session"])
-        profile.slots = 100
+        (profile.slots, profile.continues) = (100, true)
         configure(&profile)
         return PullCaller(
             token, owner: try await store.register(profile, with: token, lease: noTimeLimit).owner)
@@ -57,9 +75,11 @@ package struct PullLedger: Sendable {
 
     package func claim(_ caller: PullCaller, atMost count: Int = 100, request: String? = nil) async throws -> [ClaimID]
     {
-        var request = PullRequest(caller, id: request ?? "\(UInt64.random(in: 0 ... .max))", jobsMax: count)
-        request.timeLimit = .seconds(600)
-        return try await store.claim(request, affinityWait: Self.affinityWait).jobs.map { text in
+        let request = PullRequest(caller, id: request ?? "\(UInt64.random(in: 0 ... .max))", jobsMax: count)
+        let choices: [any PullChoice] =
+            try await value("select exists (select from gaia.subsystem where has_own_choice)")
+            ? [TaskChoice(affinityWait: Self.affinityWait)] : []
+        return try await store.claim(request, choices: choices).jobs.map { text in
             let job = try JSONValue(Array(text.utf8))
             return ClaimID(
                 try #require(job["id"]?.string.flatMap { JobIdentity($0) }), token: Int64(job["token"]?.int ?? 0))
@@ -70,26 +90,52 @@ package struct PullLedger: Sendable {
         try await claim(caller, atMost: count).map(\.identity.key)
     }
 
+    /// Ends an attempt as `gaia web` does without a broker: the leader publishes the result.
+    ///
+    /// - Parameter verb: nil for the one that goes with the outcome.
     /// - Returns: the job's new state; nil if the claim is stale.
     @discardableResult
     package func settle(
-        _ claim: ClaimID, _ outcome: Outcome = .succeeded(output: "1"), by caller: PullCaller, verb: String = "end"
+        _ claim: ClaimID, _ outcome: Outcome = .succeeded(output: "1"), by caller: PullCaller, verb: String? = nil,
+        note: String? = nil
     ) async throws -> JobState? {
-        try await store.settle(
-            [PulledOutcome(claim, outcome)], verb: verb, by: caller, retryAgeMax: RetryPolicy.ageDefault)[0].state
+        let usual: PullVerb =
+            switch outcome {
+            case .succeeded: .complete
+            case .handedBack: .release
+            case .snoozed: .snooze
+            default: .fail
+            }
+        let report = PullReport(
+            verb.flatMap(PullVerb.init) ?? usual, [PulledOutcome(claim, outcome, note: note)], by: caller)
+        let receipt = try await store.complete(report, retryAgeMax: RetryPolicy.ageDefault)[0]
+        if let delivery = receipt.delivery(isPublished: false, verb: report.verb) {
+            try await store.settle(pulled: [delivery])
+        }
+        return receipt.state
+    }
+
+    /// The leader's check of all backlogs.
+    ///
+    /// - Returns: how many deliveries it has ended.
+    @discardableResult
+    package func sweep() async throws -> Int {
+        try await value(
+            "select coalesce(sum(gaia.sweep_backlog(name)), 0)::int8 from (select name from gaia.subsystem order by name) s"
+        )
     }
 
     /// Does what the leader does after a lease without a renewal.
     package func expireLease(of caller: PullCaller) async throws {
         let renewal = try await store.workerLiveness().first { $0.owner == caller.owner }?.renewedAt
         #expect(try await store.endEpoch(of: caller.owner, since: renewal, term: term))
-        _ = try await store.rescueClaims(term: term)
+        try await sweep()
     }
 
     /// Makes all offers older than the affinity wait.
     package func passAffinityWait() async throws {
         try await ledger.pool.script(
-            "update gaia.offer set since = since - interval '2 hours', offered_at = offered_at - interval '2 hours'")
+            "update gaia.ready_task set since = since - interval '2 hours', ready_at = ready_at - interval '2 hours'")
     }
 
     package func record(_ key: String) async throws -> JobRecord {

@@ -48,7 +48,8 @@ extension FleetStore {
     /// Up to 10,000 live pull workers, sorted by name.
     ///
     /// - Parameter subsystem: leaves out the workers and jobs of other subsystems.
-    package func sessions(named name: String? = nil, of subsystem: String? = nil, atMost limit: Int = 10_000) async throws
+    package func sessions(named name: String? = nil, of subsystem: String? = nil, atMost limit: Int = 10_000)
+        async throws
         -> [SessionRecord]
     {
         let filters: [PostgresValue] = [name, subsystem].map { $0.map { .text($0) } ?? .null }

@@ -110,7 +110,8 @@ package enum PullReceipt: Sendable {
             case .stale: (nil, false)
             }
         return delivery.map {
-            PulledDelivery(delivery: $0, isPublished: isPublished || state?.isFinal == false, isReleased: verb == .release)
+            PulledDelivery(
+                delivery: $0, isPublished: isPublished || state?.isFinal == false, isReleased: verb == .release)
         }
     }
 }
@@ -203,7 +204,8 @@ extension FleetStore {
             receipts[index] = try zip(report.outcomes, own).enumerated().map { number, pair in
                 let (outcome, row) = pair
                 if isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
-                    let completion = attempt.completion(outcome.outcome, by: report.caller.owner, retryAgeMax: retryAgeMax)
+                    let completion = attempt.completion(
+                        outcome.outcome, by: report.caller.owner, retryAgeMax: retryAgeMax)
                     owned.append((index, number, attempt, completion))
                 }
                 guard let name = try row.get(1, as: String?.self) else { return .stale }
@@ -232,7 +234,8 @@ extension FleetStore {
     /// - Parameter isShared: whether they are from many requests. Then it waits only a moment for a lock.
     package func settle(pulled deliveries: [PulledDelivery], isShared: Bool = false) async throws {
         let values: [PostgresValue] = [
-            .textArray(deliveries.map(\.delivery.identity.subsystem)), .textArray(deliveries.map(\.delivery.identity.key)),
+            .textArray(deliveries.map(\.delivery.identity.subsystem)),
+            .textArray(deliveries.map(\.delivery.identity.key)),
             .timestampArray(deliveries.map(\.delivery.takenAt)), .boolArray(deliveries.map(\.isPublished)),
             .boolArray(deliveries.map(\.isReleased)),
         ]
@@ -242,7 +245,8 @@ extension FleetStore {
     /// Subsystems, keys, tokens, workers, epochs and verbs.
     private static func values(_ claims: [(ClaimID, WorkerEpoch, PullVerb)]) -> [PostgresValue] {
         claims.map(\.0).values + [
-            .int64Array(claims.map(\.1.worker)), .int32Array(claims.map(\.1.epoch)), .textArray(claims.map(\.2.rawValue)),
+            .int64Array(claims.map(\.1.worker)), .int32Array(claims.map(\.1.epoch)),
+            .textArray(claims.map(\.2.rawValue)),
         ]
     }
 

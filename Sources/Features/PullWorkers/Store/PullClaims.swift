@@ -34,7 +34,9 @@ extension FleetStore {
     /// - Throws: ``PullRefusal`` or `PostgresError`.
     package func claim(_ request: PullRequest, choices: [any PullChoice]) async throws -> PullAnswer {
         let caller = request.caller
-        let check: [PostgresValue] = [request.poll.map { .int64($0) } ?? .null, .int32(Int32(clamping: request.jobsMax))]
+        let check: [PostgresValue] = [
+            request.poll.map { .int64($0) } ?? .null, .int32(Int32(clamping: request.jobsMax)),
+        ]
         let first =
             [(SQL.pullClaimCheck, caller.credential.values + caller.owner.values + check)]
             + choices.map { $0.picking(for: caller.owner, request: request.id, atMost: request.jobsMax) }

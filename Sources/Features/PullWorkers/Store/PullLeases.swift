@@ -165,13 +165,15 @@ extension FleetStore {
         let types = profile.types.take() ?? []
         let schemas = Dictionary(types.map { ($0.name, $0.schema.text) }) { $1 }
         let values: [PostgresValue] = try [
-            json(profile), json(schemas), .text(FleetModel.version), .int64(lease.milliseconds), .int32(Int32(workersMax)),
+            json(profile), json(schemas), .text(FleetModel.version), .int64(lease.milliseconds),
+            .int32(Int32(workersMax)),
         ]
         var statements = [(SQL.pullRegister, credential.values + values)]
         if !types.isEmpty {
             let columns: [PostgresValue] = [
                 .textArray(types.map(\.name)), .textArray(types.map(\.summary)), .textArray(types.map(\.schema.text)),
-                .int32Array(types.map { $0.attemptsMax.map { Int32(clamping: $0) } }), .boolArray(types.map(\.isRepeatable)),
+                .int32Array(types.map { $0.attemptsMax.map { Int32(clamping: $0) } }),
+                .boolArray(types.map(\.isRepeatable)),
             ]
             let bound: [PostgresValue] = [.textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes))]
             statements += [(SQL.pullTypes, columns), (SQL.pullTypesCheck, bound)]

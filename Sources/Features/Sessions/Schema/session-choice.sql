@@ -185,6 +185,10 @@ begin
     if not exists (select from gaia.ready_task order by bucket limit 1) and gaia.backlog_wait_ms('session') is distinct from 0 then
         return keys;
     end if;
+    -- Other workers must not take the lock.
+    if not exists (select from gaia.worker where id = the_worker and 'session' = any (subsystems)) then
+        return keys;
+    end if;
     perform gaia.wake_backlog('session');
     if exists (select from gaia.backlog where worker = the_worker and request = the_request and subsystem || '' = 'session') then
         return keys;
