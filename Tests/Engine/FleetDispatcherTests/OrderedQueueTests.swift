@@ -80,7 +80,7 @@ struct OrderedQueueTests {
         try await TestFleet.use(workers: 0, dispatchers: 1) { (fleet: TestFleet) async throws -> Void in
             try await fleet.store.setMode(.fair, of: "test")
             try await fleet.enqueue(Self.jobs(["g"], 0..<3))
-            try await eventually("the jobs to be staged") { try await fleet.job("g-2")?.state == .queued }
+            try await eventually("the jobs to be staged") { try await fleet.job("g-2")?.state == "queued" }
             // It takes the first job, and never takes its liveness lock.
             let owner = try await fleet.store.register(
                 WorkerRegistration(name: "dead", host: "here", processID: 1, subsystems: ["test"], slots: 1),
