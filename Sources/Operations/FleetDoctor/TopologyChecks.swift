@@ -47,6 +47,14 @@ enum TopologyChecks {
         guard let found = broker.queues[wanted.name] else {
             return [Finding(.queueMissing, place, "It does not exist.", remedy: apply)]
         }
+        let single = "x-single-active-consumer"
+        if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .truth(true) {
+            return [
+                Finding(
+                    .queueKind, place, "It has no single active consumer, so groups can lose their order.",
+                    remedy: "wait until a dispatcher has emptied it, delete it, then \(apply)")
+            ]
+        }
         guard let kind = found.traits?.kind, case .string(let type)? = wanted.arguments["x-queue-type"], kind != type
         else { return [] }
         return [

@@ -46,7 +46,8 @@ extension Fault {
     package static let queueMissing = Fault(
         "queue-missing", .error, "A queue of the fleet is missing: its messages go to gaia.unroutable, or are lost.")
     package static let queueKind = Fault(
-        "queue-kind", .error, "A queue is not a quorum queue: it is lost with its node, and has no delivery limit.")
+        "queue-kind", .error,
+        "A queue is not a quorum queue, so it is lost with its node. Or gaia.ordered does not keep its order.")
     package static let bindingMissing = Fault(
         "binding-missing", .error, "A queue is not bound to its exchange: it receives no messages.")
     package static let deliveryLimitMissing = Fault(

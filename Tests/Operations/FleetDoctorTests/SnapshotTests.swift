@@ -185,6 +185,7 @@ struct SnapshotTests {
                 switch value {
                 case .string(let text): .text(text)
                 case .int(let number): .number(Double(number))
+                case .bool(let truth): .truth(truth)
                 default: nil
                 }
             }
