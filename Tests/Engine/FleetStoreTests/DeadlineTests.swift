@@ -35,6 +35,20 @@ struct DeadlineTests {
         }
     }
 
+    @Test("A claim discards a job whose deadline has passed, and starts no attempt")
+    func passed() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            let first = try #require(
+                try await ledger.claim(Ledger.request("k", deadline: Self.length), by: worker).ownership)
+            _ = try await ledger.complete("k", first, .snooze(delay: .zero))
+            try await ledger.pool.script("update gaia.job set deadline_at = now()")
+            #expect(try await ledger.claim(Ledger.request("k"), by: worker).word == "ended as discarded")
+            let record = try await ledger.record("k")
+            #expect(record.attempt == 0 && record.errors.contains(#""code": "deadline""#))
+        }
+    }
+
     @Test("A claim that reached no handler does not start the deadline, and does not end one that has started")
     func disowned() async throws {
         try await Ledger.with { ledger in

@@ -213,6 +213,29 @@ struct LostWorkerTests {
         }
     }
 
+    @Test("A worker that stops in order is no crash, and adds no error")
+    func left() async throws {
+        try await Ledger.with { ledger in
+            let (worker, other) = (try await ledger.worker(), try await ledger.worker())
+            try await ledger.own("k", by: worker)
+            try await ledger.store.release(worker)
+            let owned = try await ledger.own("k", by: other)
+            #expect((owned.attempt, owned.crashes) == (1, 0))
+            #expect(try await ledger.record("k").errors == "[]")
+        }
+    }
+
+    @Test("A cancelled job that must not be repeated becomes indeterminate if its worker is lost")
+    func cancelled() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            _ = try await ledger.claim(unrepeatable("k"), by: worker)
+            #expect(try await ledger.store.cancel(Ledger.identity("k"), reason: "stop") == .requested)
+            let next = try await lose(worker, ledger)
+            #expect(try await ledger.claim(unrepeatable("k"), by: next).word == "ended as indeterminate")
+        }
+    }
+
     @Test("A snooze costs no attempt and adds no error")
     func snooze() async throws {
         try await Ledger.with { ledger in
