@@ -45,6 +45,10 @@ enum Invariant: String, Sendable {
     case lockTokensRise = "each holder of a lock has a higher token than all before it"
     case oneLockHolder = "no lock is taken from a live holder"
     case staleLockIsVoid = "a write with an old lock token is refused"
+    case groupsKeepOrder = "a job of a group starts only when all earlier ones have ended, and none of them blocks it"
+    case groupTokensRise = "a job of a group has a higher token than all earlier ones"
+    case upstreamComesFirst = "a job starts only when its upstream job has ended as it asks"
+    case backlogEmpties = "only jobs that need an operator stay in the backlog"
     case nothingDeadLetters = "no job is redelivered so often that the broker dead-letters it"
 }
 
@@ -76,6 +80,8 @@ struct InvariantChecker {
         case endEpoch(WorkerEpoch, term: Int64, after: LivenessCheck)
         case guardedWrite
         case disown
+        case release(WorkerEpoch)
+        case sweep
         case leaveLock(Int, WorkerEpoch)
         case other
     }
@@ -137,11 +143,16 @@ struct InvariantChecker {
     /// Since when the liveness lock of each worker has been free.
     var unheldSince: [Int64: Int64] = [:]
 
-    private let isRepeatable: [Bool]
+    /// The epochs that their workers have ended in order.
+    var leftEpochs: Set<WorkerEpoch> = []
+    /// The keys of the jobs, in the order in which the ledger got them.
+    var arrivals: [Int] = []
+
+    let plans: [JobPlan]
 
     init(_ jobs: [JobPlan]) {
         accounts = jobs.map { _ in Account() }
-        isRepeatable = jobs.map(\.isRepeatable)
+        plans = jobs
     }
 
     /// Records the first violation.
@@ -161,7 +172,7 @@ struct InvariantChecker {
             violate(.attemptsHaveAnEnd, run.key, "\(what), attempt \(run.attempt) of \(run.attemptsMax)")
         }
         let lost = account.runs.filter { account.lostTokens.contains($0.token) && $0.token < run.token }
-        if !isRepeatable[run.key], !lost.isEmpty { violate(.unrepeatableIsNotRepeated, run.key, what) }
+        if !plans[run.key].isRepeatable, !lost.isEmpty { violate(.unrepeatableIsNotRepeated, run.key, what) }
         if lost.contains(where: { $0.isAlone && !hasSurvived(account.owners[$0.token]) }) {
             violate(.killersAreStopped, run.key, what)
         }
@@ -172,9 +183,9 @@ struct InvariantChecker {
         return account.runs.count
     }
 
-    /// Whether the worker continued after it had lost this epoch.
+    /// Whether the worker continued after it had lost this epoch, or has ended it in order.
     func hasSurvived(_ owner: WorkerEpoch?) -> Bool {
-        owner.map { lastEpochs[$0.worker] ?? 0 > $0.epoch } ?? false
+        owner.map { lastEpochs[$0.worker] ?? 0 > $0.epoch || leftEpochs.contains($0) } ?? false
     }
 
     mutating func effect(_ key: Int, token: Int64, downstreamKey: Int64) {

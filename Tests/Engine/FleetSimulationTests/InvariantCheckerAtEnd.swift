@@ -3,9 +3,17 @@ import FleetStore
 
 /// Rules that must hold at the end, when all faults are over and all jobs are done.
 extension InvariantChecker {
-    /// Jobs whose enqueue was confirmed and that have no final state yet.
+    /// Jobs whose enqueue was confirmed and that have no final state yet, although they need no operator.
     func unfinished(_ ledger: LedgerModel) -> [Int] {
-        accounts.indices.filter { !accounts[$0].acknowledged.isEmpty && ledger.jobs[$0]?.state.isFinal != true }
+        accounts.indices.filter { !accounts[$0].acknowledged.isEmpty && ledger.jobs[$0]?.state.isFinal != true && !needsOperator($0, ledger) }
+    }
+
+    /// Jobs that have a row in the backlog, although they neither block their group nor wait for an operator.
+    func leftInBacklog(_ ledger: LedgerModel) -> [Int] {
+        accounts.indices.filter { key in
+            guard let row = ledger.backlog[key], row.state != .blocked else { return false }
+            return row.state != .behind || !needsOperator(key, ledger)
+        }
     }
 
     mutating func conclude(_ ledger: LedgerModel, at time: Int64) {
@@ -13,6 +21,7 @@ extension InvariantChecker {
         for key in unfinished(ledger) {
             violate(.finishes, key, "it is \(ledger.jobs[key].map { "\($0.state)" } ?? "not in the ledger")")
         }
+        for key in leftInBacklog(ledger) { violate(.backlogEmpties, key, "its row is still there") }
         for key in accounts.indices {
             guard let row = ledger.jobs[key], row.state.isFinal else { continue }
             concludeEffects(key, row)

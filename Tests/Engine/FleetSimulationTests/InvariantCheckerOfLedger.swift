@@ -8,6 +8,7 @@ extension InvariantChecker {
         for key in after.jobs.indices where before.jobs[key] != after.jobs[key] {
             if let new = after.jobs[key] { seeJob(key, before.jobs[key], new, verb, before, after) }
         }
+        if case .release(let owner) = verb, lived(owner, before) { leftEpochs.insert(owner) }
         seeWorkers(before, after)
         seeLiveness(after)
         if !after.locks.isEmpty { seeLocks(verb, before, after) }
@@ -26,7 +27,10 @@ extension InvariantChecker {
         _ key: Int, _ old: JobRow?, _ new: JobRow, _ verb: Verb, _ before: LedgerModel,
         _ after: LedgerModel
     ) {
-        if accounts[key].firstContent == nil { accounts[key].firstContent = new.content }
+        if accounts[key].firstContent == nil {
+            accounts[key].firstContent = new.content
+            arrivals.append(key)
+        }
         if new.state.isFinal, !new.hasEnd { violate(.endsHaveTheirTime, key, "\(new.state) without a time") }
         if let old, old.state.isFinal, old.state != new.state {
             if old.state == .discarded, !accounts[key].isClaimed {
@@ -37,6 +41,7 @@ extension InvariantChecker {
         }
         switch verb {
         case .claim(let owner): seeClaim(key, old, new, by: owner, before)
+        case .sweep: if let old, old.state == .running { seeLoss(key, old, new, before) }
         case .complete(let completions): seeCompletion(key, old, new, completions)
         case .cancel(key) where new.state == .cancelled && !isResultDue(key, after):
             violate(.cancellationIsAnswered, key, "no result is due")
@@ -61,17 +66,11 @@ extension InvariantChecker {
             if old.owner == owner {
                 accounts[key].passedTokens.insert(old.token)
             } else {
-                if lived(old.owner, before) { violate(.oneOwner, key, "\(owner) claims it from a live owner") }
-                accounts[key].lostTokens.insert(old.token)
-                let dead = accounts[key].lostTokens.count { !hasSurvived(accounts[key].owners[$0]) }
-                if new.crashes > dead || new.state == .discarded && hasSurvived(old.owner) {
-                    violate(
-                        .onlyDeathsCount, key,
-                        "\(new.state) after \(new.crashes) crashes, but only \(dead) workers died")
-                }
+                seeLoss(key, old, new, before)
             }
         }
         guard new.state == .running else { return }
+        seeOrder(key, token: new.token, before)
         if before.cancellations.contains(key) { violate(.cancelledIsNotRun, key, "\(owner) claims it") }
         if let old, old.state == .scheduled || old.state == .retrying, let time = old.notBefore, time > before.now {
             violate(.claimsWhatIsDue, key, "it is due at \(time)")
@@ -80,6 +79,16 @@ extension InvariantChecker {
             violate(
                 .attemptsAreCharged, key,
                 "attempt \(new.attempt) starts after \(accounts[key].spentAttempts) used attempts")
+        }
+    }
+
+    /// A running job is taken from its epoch.
+    private mutating func seeLoss(_ key: Int, _ old: JobRow, _ new: JobRow, _ before: LedgerModel) {
+        if lived(old.owner, before) { violate(.oneOwner, key, "it is taken from a live owner") }
+        accounts[key].lostTokens.insert(old.token)
+        let dead = accounts[key].lostTokens.count { !hasSurvived(accounts[key].owners[$0]) }
+        if new.crashes > dead || new.state == .discarded && hasSurvived(old.owner) {
+            violate(.onlyDeathsCount, key, "\(new.state) after \(new.crashes) crashes, but only \(dead) workers died")
         }
     }
 

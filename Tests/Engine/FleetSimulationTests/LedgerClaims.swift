@@ -34,11 +34,13 @@ extension LedgerModel {
     }
 
     private mutating func claim(_ question: ClaimQuestion, by owner: WorkerEpoch) -> ModelAnswer? {
-        let isCancelled = cancellations.contains(question.key) && !mutants.contains(.cancelledRuns)
+        let isCancelled = isCancelled(question.key)
         var row: JobRow
         if let standing = jobs[question.key] {
-            guard isSame(standing, question), standing.isSealed, isTakeable(standing, by: owner) else { return nil }
-            row = reclaimed(standing, by: owner, question, isCancelled)
+            guard isSame(standing, question), isClaimable(standing, by: owner), backlogAllows(question.key, owner)
+            else { return nil }
+            row = reclaimed(
+                question.key, standing, by: owner, attemptsMax: question.attemptsMax, isRepeatable: question.isRepeatable)
             noteRepeat(question, of: standing)
         } else {
             row = JobRow(
@@ -47,7 +49,7 @@ extension LedgerModel {
                 isRepeatable: question.isRepeatable, isClaimed: true)
             if isCancelled { row.noteError() }
         }
-        row.hasEnd = row.state.isFinal
+        if row.state.isFinal { row.endedAt = now }
         jobs[question.key] = row
         if row.state != .running { return .ended(row.state, attempt: row.attempt) }
         return .claimed(
@@ -59,40 +61,71 @@ extension LedgerModel {
         row.content == question.content || mutants.contains(.conflictRuns)
     }
 
-    /// Whether a claim can take this existing row.
-    private func isTakeable(_ row: JobRow, by owner: WorkerEpoch) -> Bool {
-        switch row.state {
+    private func isCancelled(_ key: Int) -> Bool { cancellations.contains(key) && !mutants.contains(.cancelledRuns) }
+
+    /// gaia.is_takeable
+    func isTakeable(_ row: JobRow) -> Bool {
+        guard row.isSealed else { return false }
+        return switch row.state {
         case .queued: true
-        case .scheduled, .retrying: row.notBefore.map { $0 <= now } ?? false || mutants.contains(.retryBeforeItsTime)
-        case .running: row.owner == owner || !ownerLives(row) || mutants.contains(.claimIgnoresLiveLease)
+        case .scheduled, .retrying: row.notBefore.map { $0 <= now } ?? false
+        case .running: !ownerLives(row)
+        case .succeeded, .discarded, .cancelled, .indeterminate: false
+        }
+    }
+
+    /// Whether a claim can take this existing row.
+    private func isClaimable(_ row: JobRow, by owner: WorkerEpoch) -> Bool {
+        if isTakeable(row) { return true }
+        return switch row.state {
+        case .scheduled, .retrying: row.isSealed && mutants.contains(.retryBeforeItsTime)
+        case .running: row.owner == owner || mutants.contains(.claimIgnoresLiveLease)
         case .succeeded: mutants.contains(.finishedRunsAgain)
-        case .discarded, .cancelled, .indeterminate: false
+        case .queued, .discarded, .cancelled, .indeterminate: false
         }
     }
 
     private func ownerLives(_ row: JobRow) -> Bool { row.owner.map(isLive) ?? false }
 
-    /// The row after it was claimed again.
-    private func reclaimed(
-        _ old: JobRow, by owner: WorkerEpoch, _ question: ClaimQuestion, _ isCancelled: Bool
-    ) -> JobRow {
-        let isLost = old.state == .running && old.owner != owner
-        var row = old
-        row.state = claimedState(old, isLost: isLost, isCancelled)
-        if old.attemptsMax == 0 { row.attemptsMax = question.attemptsMax }
-        row.attempt += chargedAttempt(old, isCancelled)
+    /// gaia.claim_of
+    func reclaimed(_ key: Int, _ old: JobRow, by owner: WorkerEpoch, attemptsMax: Int, isRepeatable: Bool) -> JobRow {
+        var row = old.state == .running ? withoutOwner(old, isOwn: old.owner == owner) : old
+        if old.state != .running || !row.state.isFinal {
+            if isCancelled(key) {
+                row.state = .cancelled
+                row.noteError()
+            } else {
+                row.state = .running
+                row.attempt += 1
+            }
+        }
+        row.endedAt = row.state.isFinal ? now : nil
+        if old.attemptsMax == 0 { row.attemptsMax = attemptsMax }
         row.token = nextToken(old)
         row.owner = owner
         if !old.isClaimed { row.dueAt = old.dueAt ?? old.notBefore }
         row.isClaimed = true
         row.notBefore = nil
-        row.isRepeatable = question.isRepeatable
+        row.isRepeatable = isRepeatable
         row.isAlone = false
-        if isLost, let owner = old.owner {
-            row.crashes = crashes(of: old, owner)
-            row.losses.append(owner)
+        return row
+    }
+
+    /// gaia.without_owner
+    func withoutOwner(_ old: JobRow, isOwn: Bool) -> JobRow {
+        guard let lost = old.owner else { return old }
+        var row = old
+        row.state = isOwn ? .queued : stateAfterLoss(old, lost)
+        if !isOwn { row.crashes = crashes(of: old, lost) }
+        if row.state.isFinal || !(isOwn || hasLeft(lost)) {
+            row.noteError()
+            row.losses.append(lost)
         }
-        if row.state != .running || isLost { row.noteError() }
+        if row.state.isFinal {
+            row.endedAt = now
+        } else if !mutants.contains(.retryChargesLostWorker) {
+            row.attempt -= 1
+        }
         return row
     }
 
@@ -110,64 +143,64 @@ extension LedgerModel {
         (hasSurvived(lost) ? 0 : 1) + min(row.crashes, row.losses.count { !hasSurvived($0) })
     }
 
+    /// gaia.has_left
+    private func hasLeft(_ owner: WorkerEpoch) -> Bool {
+        worker(owner.worker).map { $0.hasLeft && $0.epoch == owner.epoch + 1 } ?? false
+    }
+
     /// gaia.has_survived
     private func hasSurvived(_ owner: WorkerEpoch) -> Bool {
         guard let row = worker(owner.worker), !mutants.contains(.cutOffCountsAsCrash) else { return false }
-        return !row.isGone && row.epoch > owner.epoch || row.epoch > owner.epoch + 1
+        return hasLeft(owner) || !row.isGone && row.epoch > owner.epoch || row.epoch > owner.epoch + 1
     }
 
-    /// gaia.claimed_state
-    private func claimedState(_ old: JobRow, isLost: Bool, _ isCancelled: Bool) -> JobState {
-        if isCancelled { return .cancelled }
-        if !isLost { return .running }
+    private func stateAfterLoss(_ old: JobRow, _ lost: WorkerEpoch) -> JobState {
         if !old.isRepeatable && !mutants.contains(.unrepeatableRerun) { return .indeterminate }
-        if old.isAlone, old.owner.map(hasSurvived) != true, !mutants.contains(.crashLimitIgnored) { return .discarded }
-        return .running
+        if old.isAlone, !hasSurvived(lost), !mutants.contains(.crashLimitIgnored) { return .discarded }
+        return .queued
     }
 
-    /// Lost workers and lost answers do not use an attempt.
-    private func chargedAttempt(_ old: JobRow, _ isCancelled: Bool) -> Int {
-        if mutants.contains(.retryChargesLostWorker) { return isCancelled ? 0 : 1 }
-        return old.state == .running || isCancelled ? 0 : 1
+    private func nextToken(_ old: JobRow) -> Int64 {
+        if mutants.contains(.tokenNotRaised) { return old.token }
+        return max(old.token, old.group == nil || mutants.contains(.groupTokenForgotten) ? 0 : groupToken) + 1
     }
-
-    private func nextToken(_ old: JobRow) -> Int64 { mutants.contains(.tokenNotRaised) ? old.token : old.token + 1 }
 
     /// `SQL.classify`
     mutating func classify(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer] {
         let isMe = isLive(owner)
         var answers: [ModelAnswer] = []
-        for question in questions { answers.append(classify(question, isMe: isMe)) }
+        for question in questions { answers.append(classify(question, by: owner, isMe: isMe)) }
         return answers
     }
 
-    private mutating func classify(_ question: ClaimQuestion, isMe: Bool) -> ModelAnswer {
+    private mutating func classify(_ question: ClaimQuestion, by owner: WorkerEpoch, isMe: Bool) -> ModelAnswer {
         guard let row = jobs[question.key] else { return isMe ? .again : .fenced }
         if !isSame(row, question) {
-            guard isFree(row) else { return .conflict }
+            guard isFree(question.key) else { return .conflict }
             forget(question.key)
             return .again
         }
         if row.state.isFinal { return .finished(row.state, attempt: row.attempt) }
         if !isMe { return .fenced }
-        let isWaiting = row.state == .scheduled || row.state == .retrying
-        if isWaiting, let time = row.notBefore, time > now || !row.isSealed {
-            wait(question)
-            scheduleAgain(question.key, row, at: time)
-            return .parked
-        }
-        guard row.state == .running, ownerLives(row) else { return .again }
+        if isTakeable(row), backlogAllows(question.key, owner) { return .again }
         wait(question)
-        park(question.key, on: row.owner)
+        if row.state == .running, ownerLives(row) {
+            park(question.key, on: row.owner)
+        } else {
+            scheduleAgain(question.key, row, at: row.notBefore ?? now)
+        }
         return .parked
     }
 
-    /// Whether another job can have its key. That is so if it was discarded before any worker had claimed it.
-    func isFree(_ row: JobRow) -> Bool { row.state == .discarded && !row.isClaimed }
+    /// gaia.is_free
+    func isFree(_ key: Int) -> Bool {
+        jobs[key]?.state == .discarded && jobs[key]?.isClaimed == false && backlog[key] == nil
+    }
 
     /// gaia.free_keys
     mutating func forget(_ key: Int) {
         (jobs[key], scheduledJobs[key], waiters[key]) = (nil, nil, [])
+        dependencies[key] = nil
         cancellations.remove(key)
     }
 
@@ -186,7 +219,7 @@ extension LedgerModel {
     private mutating func scheduleAgain(_ key: Int, _ row: JobRow, at time: Int64) {
         if mutants.contains(.clockTakesJobs) { return }
         if scheduledJobs[key] == nil {
-            scheduledJobs[key] = ScheduledJobRow(dueAt: time, reason: row.state == .scheduled ? .scheduled : .retry)
+            scheduledJobs[key] = ScheduledJobRow(dueAt: time, reason: row.state == .retrying ? .retry : .scheduled)
         } else {
             scheduledJobs[key]?.dueAt += 1
         }
@@ -206,7 +239,7 @@ extension LedgerModel {
         row.state = .discarded
         row.token += 1
         row.notBefore = nil
-        row.hasEnd = true
+        row.endedAt = now
         row.noteError()
         jobs[key] = row
         return (row.state, row.attempt)

@@ -18,6 +18,15 @@ struct LedgerModel: Sendable {
     var waiters: [Set<Int>]
     /// The keys of cancelled jobs.
     var cancellations: Set<Int> = []
+    var dependencies: [DependencyRow?]
+    /// The mode of the subsystem.
+    var isFair = false
+    var backlog: [BacklogRow?]
+    var lastPosition = 0
+    /// The highest token of a job that has left its group.
+    var groupToken: Int64 = 0
+    /// How long the sweep leaves a taken row to a live worker.
+    var sweepPatience: Int64 = 10_000
     /// The worker with id 1 has index 0.
     var workers: [WorkerRow] = []
     /// Zero before the first leader.
@@ -40,6 +49,8 @@ struct LedgerModel: Sendable {
     init(keys: Int, mutants: Set<Mutant> = []) {
         jobs = Array(repeating: nil, count: keys)
         scheduledJobs = Array(repeating: nil, count: keys)
+        dependencies = Array(repeating: nil, count: keys)
+        backlog = Array(repeating: nil, count: keys)
         waiters = Array(repeating: [], count: keys)
         self.mutants = mutants
     }
@@ -72,12 +83,14 @@ struct JobRow: Sendable, Equatable {
     var isClaimed = false
     /// Whether its payload is normalised. A job from SQL is normalised when it is published.
     var isSealed = true
-    /// Whether its time of completion is stored.
-    var hasEnd = false
+    var group: ModelGroup?
+    var endedAt: Int64?
     /// The number of stored errors.
     var errors = 0
 
     static let errorsMax = 50
+
+    var hasEnd: Bool { endedAt != nil }
 
     mutating func noteError() { errors = min(errors + 1, Self.errorsMax) }
 }
@@ -89,6 +102,9 @@ struct WorkerRow: Sendable, Equatable {
     /// The length of the lease and the time, both of the last renewal.
     var lease: Int64
     var renewedAt: Int64
+    var isRemote = false
+    /// Whether it has ended its last epoch itself.
+    var hasLeft = false
 
     /// The time of the last renewal.
     var time: PostgresTimestamp { PostgresTimestamp(microsecondsSinceUnixEpoch: renewedAt * 1_000) }
@@ -119,8 +135,8 @@ extension LedgerModel {
     }
 
     /// `SQL.registerWorker`
-    mutating func register(lease: Int64) -> WorkerEpoch {
-        workers.append(WorkerRow(leaseUntil: now + lease, lease: lease, renewedAt: now))
+    mutating func register(lease: Int64, isRemote: Bool = false) -> WorkerEpoch {
+        workers.append(WorkerRow(leaseUntil: now + lease, lease: lease, renewedAt: now, isRemote: isRemote))
         return WorkerEpoch(worker: Int64(workers.count), epoch: 1)
     }
 
@@ -144,6 +160,7 @@ extension LedgerModel {
     /// `SQL.beginEpoch`
     mutating func beginEpoch(worker id: Int64, lease: Int64) -> WorkerEpoch {
         workers[Int(id) - 1].isGone = false
+        workers[Int(id) - 1].hasLeft = false
         renew(id, lease)
         if !mutants.contains(.epochNotRaised) { raiseEpoch(of: id) }
         return WorkerEpoch(worker: id, epoch: workers[Int(id) - 1].epoch)
@@ -154,6 +171,7 @@ extension LedgerModel {
         guard let row = worker(owner.worker), row.epoch == owner.epoch, !row.isGone else { return }
         workers[Int(owner.worker) - 1].isGone = true
         workers[Int(owner.worker) - 1].leaseUntil = now
+        workers[Int(owner.worker) - 1].hasLeft = true
         raiseEpoch(of: owner.worker)
     }
 
@@ -169,7 +187,7 @@ extension LedgerModel {
             let worker = Int64(index + 1)
             return WorkerLiveness(
                 owner: WorkerEpoch(worker: worker, epoch: row.epoch), name: "", renewedAt: row.time,
-                isHeld: livenessLocks[worker] != nil || isLockLost(row), lease: .milliseconds(row.lease))
+                isHeld: row.isRemote || livenessLocks[worker] != nil || isLockLost(row), lease: .milliseconds(row.lease), isRemote: row.isRemote)
         }
     }
 
@@ -181,7 +199,7 @@ extension LedgerModel {
     /// `SQL.endEpoch`
     mutating func endEpoch(of owner: WorkerEpoch, since renewal: PostgresTimestamp?, term: Int64) -> Bool {
         guard let row = worker(owner.worker), isLive(owner), leads(term),
-            row.time == renewal || livenessLocks[owner.worker] == nil
+            row.time == renewal || !row.isRemote && livenessLocks[owner.worker] == nil
         else { return false }
         workers[Int(owner.worker) - 1].isGone = true
         raiseEpoch(of: owner.worker)

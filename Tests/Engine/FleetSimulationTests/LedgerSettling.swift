@@ -24,7 +24,7 @@ struct ModelDue: Sendable, Equatable {
 }
 
 enum ModelScheduling: Sendable, Equatable {
-    case scheduled, duplicate, conflict
+    case scheduled, duplicate, conflict, needsFairMode
 }
 
 extension LedgerModel {
@@ -56,7 +56,7 @@ extension LedgerModel {
     private func settled(_ row: JobRow, _ settlement: Settlement) -> JobRow {
         var row = row
         row.state = settlement.state
-        row.hasEnd = row.state.isFinal
+        row.endedAt = row.state.isFinal ? now : nil
         row.notBefore = delay(settlement).map { now + $0 }
         if !spendsAttempt(settlement) { row.attempt -= 1 }
         switch settlement {
@@ -112,14 +112,18 @@ extension LedgerModel {
 
     /// `SQL.schedule` and `SQL.compare`, or gaia.enqueue
     mutating func schedule(
-        _ key: Int, _ content: JobContent, replyTo: Int?, delay: Int64, attemptsMax: Int = 0, isBySQL: Bool = false
+        _ key: Int, _ content: JobContent, replyTo: Int?, delay: Int64, attemptsMax: Int = 0, isBySQL: Bool = false,
+        group: ModelGroup? = nil, after: DependencyRow? = nil
     ) -> ModelScheduling {
-        if let row = jobs[key], isFree(row) { forget(key) }
+        if isFree(key) { forget(key) }
         if let row = jobs[key] { return row.content == content ? .duplicate : .conflict }
+        if group != nil, !isFair { return .needsFairMode }
         jobs[key] = JobRow(
             content: content, state: .scheduled, attemptsMax: attemptsMax, replyTo: replyTo, createdAt: now,
-            notBefore: now + delay, isSealed: !isBySQL)
+            notBefore: now + delay, isSealed: !isBySQL, group: group)
         scheduledJobs[key] = ScheduledJobRow(dueAt: now + delay, reason: .scheduled)
+        if let after { makeWait(key, after) }
+        reservePlace(key)
         return .scheduled
     }
 
@@ -169,15 +173,20 @@ extension LedgerModel {
             if let row = jobs[delivery.key], row.state == .scheduled || row.state == .retrying, row.isSealed,
                 let time = row.notBefore, time <= max(now, delivery.dueAt)
             {
-                jobs[delivery.key]?.state = .queued
-                jobs[delivery.key]?.notBefore = nil
-                if !row.isClaimed { jobs[delivery.key]?.dueAt = row.dueAt ?? time }
+                makeQueued(delivery.key)
             }
             guard let row = scheduledJobs[delivery.key], isUnchanged(row, by: delivery) else { continue }
             scheduledJobs[delivery.key] = nil
             count += 1
         }
         return count
+    }
+
+    mutating func makeQueued(_ key: Int) {
+        guard var row = jobs[key] else { return }
+        if !row.isClaimed { row.dueAt = row.dueAt ?? row.notBefore }
+        (row.state, row.notBefore) = (.queued, nil)
+        jobs[key] = row
     }
 
     /// A row whose time has changed was scheduled again, and stays.
@@ -220,7 +229,7 @@ extension LedgerModel {
         jobs[key]?.state = .cancelled
         jobs[key]?.token += 1
         jobs[key]?.notBefore = nil
-        jobs[key]?.hasEnd = true
+        jobs[key]?.endedAt = now
         jobs[key]?.noteError()
         if !mutants.contains(.cancelForgetsResult) { scheduledJobs[key] = ScheduledJobRow(dueAt: now, reason: .answer) }
         return .cancelled

@@ -74,6 +74,22 @@ enum Mutant: String, CaseIterable, Sendable {
     case clockTakesJobs
     /// A job that was scheduled again meanwhile is deleted together with its old schedule.
     case deleteIgnoresTime
+    // Backlog
+    /// A repeat from the broker claims a job that waits in the backlog.
+    case claimBypassesBacklog
+    /// A job of a group gets its place only when the leader stages it.
+    case placeNotReserved
+    case groupIgnoresFirstJob
+    case retryLosesItsPlace
+    case failureDoesNotBlock
+    case groupTokenForgotten
+    /// Nobody publishes the result of a job whose worker died between the completion and the settlement.
+    case settleForgetsResult
+    /// The sweep leaves rows that were taken but never claimed, or completed but never settled.
+    case sweepOnlyRescues
+    // Workflows
+    case releasedTooEarly
+    case failureReleases
     // Locks
     case lockTokenNotRaised
     case lockTakenFromTheLiving
@@ -85,6 +101,16 @@ extension Mutant {
     static let ofTheFleet: Set<Mutant> = []
 
     static let ofTheDatabase = ofTheFleet.filter(\.isOfTheLedger)
+
+    /// Whether the bug shows only with the backlog or with workflows.
+    var needsOrder: Bool {
+        switch self {
+        case .claimBypassesBacklog, .placeNotReserved, .groupIgnoresFirstJob, .retryLosesItsPlace, .failureDoesNotBlock,
+            .groupTokenForgotten, .settleForgetsResult, .sweepOnlyRescues, .releasedTooEarly, .failureReleases:
+            true
+        default: false
+        }
+    }
 
     /// Whether the bug is in the ledger. The others are in a process.
     var isOfTheLedger: Bool {

@@ -10,6 +10,11 @@ struct Plan: Sendable {
     var slots: Int
     var jobs: [JobPlan]
     var faults: [Fault]
+    /// Whether the world can have jobs in the backlog, or workflows.
+    var hasOrder = false
+    /// The mode of the subsystem, except while a fault switches it.
+    var isFair = false
+    var remoteWorkers = 0
 
     /// When the last fault ends.
     var calmAt: Int64 { faults.map { $0.at + $0.length }.max() ?? 0 }
@@ -31,6 +36,9 @@ struct JobPlan: Sendable {
     var cancelAt: Int64?
     /// Whether its handler ends when it is cancelled.
     var honoursCancellation = true
+    /// With one of these, the first publish goes to the ledger, and repeats follow when it is there.
+    var group: ModelGroup?
+    var after: DependencyRow?
 }
 
 struct Publish: Sendable {
@@ -85,6 +93,11 @@ struct Fault: Sendable {
         case losses(Int)
         /// The database is slow.
         case slowness
+        /// The subsystem has the other mode for a while.
+        case switchMode
+        case crashRemoteWorker(Int)
+        case pauseRemoteWorker(Int)
+        case cutRemoteWorker(Int)
     }
 
     var at: Int64
@@ -114,6 +127,40 @@ extension Plan {
         case 0: loseRepeats(&random)
         case 1: contendForLock(&random)
         default: break
+        }
+        if seed % 3 == 2 { addOrder(&random) }
+    }
+
+    /// Adds the backlog, with groups, remote workers and switches of the mode, and jobs that wait for others.
+    private mutating func addOrder(_ random: inout SplitMix64) {
+        func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &random) < percent }
+        hasOrder = true
+        isFair = chance(80)
+        remoteWorkers = chance(50) ? 1 + (chance(50) ? 1 : 0) : 0
+        let begin = Int64.random(in: 0...2_000, using: &random)
+        for key in jobs.indices where !jobs[key].isFlawed {
+            if isFair, chance(50) {
+                jobs[key].group = ModelGroup(name: chance(70) ? 0 : 1, skips: chance(50))
+                // Close together, so that the leader finds several of them at once.
+                if chance(50) { jobs[key].publishes[0].at = begin + Int64.random(in: 0...100, using: &random) }
+            } else if key > 0, chance(30) {
+                let upstream = Int.random(in: 0..<key, using: &random)
+                // A flawed job frees its key, so it can end twice.
+                if !jobs[upstream].isFlawed { jobs[key].after = DependencyRow(upstream: upstream, always: chance(30)) }
+            }
+            guard jobs[key].group != nil || jobs[key].after != nil else { continue }
+            jobs[key].publishes[0].delay = 0
+            jobs[key].publishes[0].isBySQL = chance(50)
+        }
+        var kinds: [Fault.Kind] = [.switchMode, .switchMode]
+        for worker in 0..<remoteWorkers {
+            kinds += [.crashRemoteWorker(worker), .pauseRemoteWorker(worker), .cutRemoteWorker(worker)]
+        }
+        for kind in kinds where chance(40) {
+            faults.append(
+                Fault(
+                    at: Int64.random(in: Self.span, using: &random), length: Int64.random(in: 50...4_500, using: &random),
+                    kind: kind))
         }
     }
 

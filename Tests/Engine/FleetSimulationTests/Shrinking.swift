@@ -65,6 +65,7 @@ extension JobPlan {
 extension Plan: CustomStringConvertible {
     var description: String {
         var lines = ["seed \(seed), chance \(chance): \(workers) workers of \(slots) slots, \(dispatchers) dispatchers"]
+        if hasOrder { lines.append("  mode \(isFair ? "fair" : "fifo"), \(remoteWorkers) remote workers") }
         for (key, job) in jobs.enumerated() where !job.isLeftOut { lines.append("  job \(key): \(job)") }
         for fault in faults { lines.append("  \(fault)") }
         return lines.joined(separator: "\n")
@@ -81,6 +82,8 @@ extension JobPlan: CustomStringConvertible {
         if !isRepeatable { words.append("unrepeatable") }
         if isPoison { words.append("kills its worker") }
         if !honoursCancellation { words.append("ignores cancellation") }
+        if let group { words.append("in group \(group.name)" + (group.skips ? ", which skips it" : "")) }
+        if let after { words.append("after job \(after.upstream)" + (after.always ? ", always" : "")) }
         if let lock { words.append("takes lock \(lock)") }
         if let cancelAt { words.append("cancelled at \(cancelAt)") }
         return words.joined(separator: "; ") + "; at most \(attemptsMax) attempts"

@@ -22,6 +22,8 @@ final class SimulatedDatabase {
         self.world = world
         ledger = LedgerModel(keys: keys, mutants: world.mutants)
         ledger.recheckAfter = Timing.recheck
+        ledger.sweepPatience = Timing.sweepPatience
+        ledger.isFair = world.plan.isFair
     }
 
     // MARK: Calls
@@ -198,6 +200,8 @@ final class SimulatedDatabase {
             if stoppedUntil <= world.now { world.checker.databaseStop = world.now - length...world.now }
         }
     }
+
+    func setMode(isFair: Bool) { ledger.isFair = isFair }
 
     /// Sets the database's clock forward or back.
     func setClock(by step: Int64) { clockAhead += step }

@@ -102,6 +102,10 @@ final class SimulatedDispatcher: Process {
                 rescue(begun)
                 stage(begun)
                 results(begun)
+                if world.plan.hasOrder {
+                    sweep(begun)
+                    review(begun)
+                }
             })
     }
 
@@ -181,6 +185,29 @@ final class SimulatedDispatcher: Process {
             self, .releaseOrphans(term: term), { $0.releaseOrphans(term: term) },
             then: ifStillCurrent { [self] count in
                 again(after: count == nil ? world.draw(50...100) : Timing.poll, rescue)
+            })
+    }
+
+    private func sweep(_ term: Int64) {
+        world.database.ask(
+            self, .sweep, { $0.leads(term) ? $0.sweepBacklog() : 0 },
+            then: ifStillCurrent { [self] count in
+                if let count, count > 0 { world.note(.swept, self, number: Int64(count)) }
+                again(after: Timing.poll, sweep)
+            })
+    }
+
+    // MARK: Workflows
+
+    private func review(_ term: Int64) {
+        world.database.ask(
+            self, .other, { $0.verdicts() },
+            then: ifStillCurrent { [self] verdicts in
+                guard let verdicts, !verdicts.isEmpty else { return again(after: Timing.poll, review) }
+                for verdict in verdicts { world.note(.reviewed, self, verdict.key) }
+                world.database.ask(
+                    self, .staged(term: term), { $0.apply(verdicts, term: term) },
+                    then: ifStillCurrent { [self] _ in again(after: Timing.poll, review) })
             })
     }
 

@@ -26,15 +26,17 @@ final class SimulatedProducer: Process {
         let again = { [self] in
             retryAfterPause(failures: 3) { [self] in give(publish, key: key, origin: origin) }
         }
+        let job = world.plan.jobs[key]
         if let delay = publish.delay {
             return world.database.ask(self, .other) {
-                $0.schedule(key, content, replyTo: replyTo, delay: delay, isBySQL: publish.isBySQL)
+                $0.schedule(key, content, replyTo: replyTo, delay: delay, isBySQL: publish.isBySQL, group: job.group, after: job.after)
             } then: { [self] answer in
-                guard let answer else { return again() }
+                guard let answer, answer != .needsFairMode else { return again() }
                 // A delayed repeat gets the answer 'duplicate' and no reply later.
                 acknowledged(key, content, replyTo: answer == .scheduled ? replyTo : nil, origin, answer != .conflict)
             }
         }
+        if job.group != nil || job.after != nil, world.database.ledger.jobs[key] == nil { return again() }
         let delivery = JobDelivery(key: key, content: content, replyTo: replyTo, origin: origin)
         world.broker.publish([.job(delivery)], by: self) { [self] confirmed in
             if confirmed == [true] { acknowledged(key, content, replyTo: replyTo, origin, true) } else { again() }

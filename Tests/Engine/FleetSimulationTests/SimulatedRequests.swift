@@ -39,7 +39,7 @@ extension SimulatedWorker {
                 guard let owned, !owned.isEmpty else { return reply(owned.map { _ in .disowned }) }
                 database.ask(self, .disown, { $0.disown(owned) }) { reply($0.map { _ in .disowned }) }
             }
-        case .release(let owner): database.ask(self, .other, { $0.release(owner) }) { reply($0.map { .released }) }
+        case .release(let owner): database.ask(self, .release(owner), { $0.release(owner) }) { reply($0.map { .released }) }
         }
     }
 

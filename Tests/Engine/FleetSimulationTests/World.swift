@@ -8,6 +8,7 @@ enum Timing {
     /// request, the same time without an answer, and the time to detect a dead connection.
     static let noticed: Int64 = 2_200
     static let recheck: Int64 = 3_000
+    static let sweepPatience: Int64 = 1_000
     static let grace: Int64 = 1_000
     static let poll: Int64 = 200
     static let leadershipAttempt: Int64 = 250
@@ -27,7 +28,7 @@ enum Timing {
     /// From the end of all faults until every worker has its liveness lock again.
     static let settling: Int64 = 1_000
     /// The longest time that a world can take after its last fault.
-    static let patience: Int64 = 90_000
+    static let patience: Int64 = 180_000
 }
 
 /// A simulated fleet, with a virtual clock that jumps from event to event.
@@ -56,6 +57,8 @@ final class World {
     private(set) lazy var broker = SimulatedBroker(self)
     private lazy var workers = (0..<plan.workers).map { SimulatedWorker(self, name: "worker \($0)") }
     private lazy var dispatchers = (0..<plan.dispatchers).map { SimulatedDispatcher(self, name: "dispatcher \($0)") }
+    private lazy var remoteWorkers = (0..<plan.remoteWorkers).map { SimulatedRemoteWorker(self, name: "remote worker \($0)") }
+    private var processes: [Process] { workers as [Process] + dispatchers as [Process] + remoteWorkers as [Process] }
     private lazy var producer = SimulatedProducer(self, name: "producer")
     /// Faults of the kind `crashAtStep` that have not happened yet.
     private var plannedCrashes: [Fault] = []
@@ -77,7 +80,7 @@ final class World {
     /// Runs until all jobs are done or a rule was broken.
     func run() -> Outcome {
         producer.start()
-        for process in workers as [Process] + dispatchers as [Process] { after(draw(0...100), nil) { process.start() } }
+        for process in processes { after(draw(0...100), nil) { process.start() } }
         for (number, fault) in plan.faults.enumerated() { set(fault, number) }
         checkForEnd()
         var busy = 0
@@ -93,7 +96,7 @@ final class World {
             for worker in workers { worker.lookAtLiveness() }
             lookAtLeader()
         }
-        for process in workers as [Process] + dispatchers as [Process] { process.discard() }
+        for process in processes { process.discard() }
         queue.clear()
         return Outcome(violation: checker.violation, history: history, endedAt: now)
     }
@@ -125,7 +128,8 @@ final class World {
 
     private var isQuiet: Bool {
         now > plan.calmAt + Timing.settling && openChecks == 0 && producer.open == 0 && broker.isEmpty
-            && checker.unfinished(database.ledger).isEmpty && database.ledger.scheduledJobs.allSatisfy { $0 == nil }
+            && checker.unfinished(database.ledger).isEmpty && checker.leftInBacklog(database.ledger).isEmpty
+            && database.ledger.scheduledJobs.allSatisfy { $0?.dueAt ?? LedgerModel.never >= LedgerModel.never }
     }
 
     // MARK: Time and chance
@@ -199,6 +203,12 @@ final class World {
             for process in workers as [Process] + dispatchers as [Process] {
                 database.loseSessions(of: process, noticedWithin: 900)
             }
+        case .switchMode:
+            database.setMode(isFair: !plan.isFair)
+            after(length, nil) { [self] in database.setMode(isFair: plan.isFair) }
+        case .crashRemoteWorker(let number): remoteWorkers[number].crash(restartAfter: length)
+        case .pauseRemoteWorker(let number): remoteWorkers[number].pause(for: length)
+        case .cutRemoteWorker(let number): database.cutOff(remoteWorkers[number], for: length)
         case .databaseOutage: database.outage(for: length)
         case .brokerOutage: broker.outage(for: length)
         case .losses(let rate):
