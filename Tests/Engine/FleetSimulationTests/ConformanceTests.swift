@@ -9,13 +9,13 @@ struct ConformanceTests {
     static let sequences: UInt64 = 60
     static let steps = 80
     /// A bug in the model must be noticed within this many sequences.
-    static let sequencesForMutant: UInt64 = 200
+    static let sequencesForMutant: UInt64 = 400
 
-    @Test("The model behaves like the database")
-    func agrees() async throws {
+    @Test("The model behaves like the database", arguments: [false, true])
+    func agrees(hasOrder: Bool) async throws {
         try await RealLedger.with { real in
             for seed in 0..<Self.sequences {
-                if let difference = try await Self.difference(seed, real, Mutant.ofTheDatabase) {
+                if let difference = try await Self.difference(seed, real, Mutant.ofTheDatabase, hasOrder: hasOrder) {
                     Issue.record("\(difference)")
                     return
                 }
@@ -31,15 +31,16 @@ struct ConformanceTests {
                 let mutants = Mutant.ofTheDatabase.symmetricDifference([mutant])
                 var isTold = false
                 for seed in 0..<Self.sequencesForMutant where !isTold {
-                    isTold = try await Self.difference(seed, real, mutants) != nil
+                    isTold = try await Self.difference(seed, real, mutants, hasOrder: mutant.needsOrder) != nil
                 }
                 #expect(isTold, "\(mutant) makes no difference in \(Self.sequencesForMutant) sequences")
             }
         }
     }
 
+    /// - Parameter hasOrder: whether the steps include the backlog and workflows.
     /// - Returns: the first difference and the steps before it; nil if there is none.
-    private static func difference(_ seed: UInt64, _ real: RealLedger, _ mutants: Set<Mutant>) async throws -> String? {
+    private static func difference(_ seed: UInt64, _ real: RealLedger, _ mutants: Set<Mutant>, hasOrder: Bool) async throws -> String? {
         try await real.clear()
         var random = SplitMix64(seed: seed).split("conformance")
         var model = LedgerModel(keys: LedgerStep.keys, mutants: mutants)
@@ -48,15 +49,15 @@ struct ConformanceTests {
         var history: [String] = []
         let begin = ContinuousClock.now
         for _ in 0..<steps {
-            let step = LedgerStep.next(model, &random)
+            let step = hasOrder ? LedgerStep.nextWithOrder(model, &random) : LedgerStep.next(model, &random)
             let said = model.perform(step, seen: &seenByModel)
             let answered = try await real.perform(step, seen: &seenByReal)
             history.append("\(step): \(answered)")
             let (rows, others) = (model.rows, try await real.rows())
             if said == answered, rows == others { continue }
             // The database's clock runs, and the model's does not. If this process stalled, the times cannot be compared.
-            if ContinuousClock.now - begin >= .milliseconds(LedgerModel.unit / 2) {
-                return try await difference(seed, real, mutants)
+            if ContinuousClock.now - begin >= .milliseconds(hasOrder ? model.sweepPatience * 9 / 10 : LedgerModel.unit / 2) {
+                return try await difference(seed, real, mutants, hasOrder: hasOrder)
             }
             return """
                 seed \(seed), step \(history.count): the model says '\(said)' and the database '\(answered)'

@@ -165,6 +165,25 @@ extension LedgerModel {
         return max(old.token, old.group == nil || mutants.contains(.groupTokenForgotten) ? 0 : groupToken) + 1
     }
 
+    /// `SQL.storeJobs` and `SQL.admitStored`, and `SQL.classify` for the other jobs.
+    mutating func store(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer] {
+        var stored: [Int] = []
+        for question in questions {
+            let row =
+                jobs[question.key]
+                ?? JobRow(
+                    content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo,
+                    createdAt: now, isRepeatable: question.isRepeatable)
+            guard isSame(row, question), isTakeable(row) else { continue }
+            jobs[question.key] = row
+            if question.replyTo != row.replyTo { wait(question) }
+            stored.append(question.key)
+        }
+        admit(stored)
+        var others = classify(questions.filter { !stored.contains($0.key) }, by: owner)[...]
+        return questions.map { stored.contains($0.key) ? .parked : others.removeFirst() }
+    }
+
     /// `SQL.classify`
     mutating func classify(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer] {
         let isMe = isLive(owner)

@@ -37,6 +37,7 @@ enum LedgerStep: Sendable {
     case checkLock(Int, token: Int64)
     /// Time passes, or the clock is set back. In the database, the times in all rows are changed instead.
     case pass(Int64)
+    case order(OrderStep)
 }
 
 // MARK: Choosing the next step
@@ -53,6 +54,8 @@ extension LedgerStep {
         func draw(_ range: Range<Int>) -> Int { Int.random(in: range, using: &random) }
         func span() -> Int64 { random.pick(spans) }
         if ledger.workers.isEmpty { return .register(lease: span()) }
+        // Without a leader no epoch is ended.
+        if ledger.term == 0, draw(0..<4) == 0 { return .beginTerm }
         let worker = Int64(draw(1..<ledger.workers.count + 1))
         let epoch = ledger.workers[Int(worker) - 1].epoch - (draw(0..<8) == 0 ? 1 : 0)
         let owner = WorkerEpoch(worker: worker, epoch: epoch)
@@ -130,7 +133,7 @@ extension LedgerStep {
         return completions
     }
 
-    private static func settlement(_ random: inout SplitMix64) -> Settlement {
+    static func settlement(_ random: inout SplitMix64) -> Settlement {
         let delay = Duration.milliseconds(random.pick([0] + spans))
         return random.pick([
             .succeed(output: "{}"), .retry(Failure.transient, delay: delay, spendsAttempt: true),
@@ -197,6 +200,7 @@ extension LedgerModel {
         case .checkLock(let name, let token): return "\(passesLockCheck(name, token: token))"
         case .pass(let span):
             now += span
+        case .order(let step): return perform(step)
         }
         return "done"
     }
@@ -219,7 +223,8 @@ extension LedgerModel {
     /// All rows as text, with times relative to now, in units of ``unit`` and rounded up.
     var rows: [String] {
         func time(_ time: Int64?) -> String {
-            time.map { "\(Int((Double($0 - now) / Double(Self.unit)).rounded(.up)))" } ?? "-"
+            guard let time else { return "-" }
+            return time >= Self.never ? "never" : "\(Int((Double(time - now) / Double(Self.unit)).rounded(.up)))"
         }
         func owner(_ owner: WorkerEpoch?) -> String { owner.map { "\($0.worker)/\($0.epoch)" } ?? "-" }
         var rows = ["term \(term)"]
@@ -238,6 +243,12 @@ extension LedgerModel {
             if let row = scheduledJobs[key] {
                 rows.append("scheduled \(key) \(row.reason.rawValue) of \(owner(row.owner)) due \(time(row.dueAt))")
             }
+            if let row = backlog[key] {
+                rows.append(
+                    "backlog \(key) \(row.state.rawValue) priority \(row.priority) of \(owner(row.taker?.owner)) due "
+                        + time(row.notBefore))
+            }
+            if let row = dependencies[key] { rows.append("dependency \(key) \(row.state.rawValue)") }
             for replyTo in waiters[key].sorted() { rows.append("waiter \(key) \(replyTo)") }
             if cancellations.contains(key) { rows.append("cancellation \(key)") }
         }

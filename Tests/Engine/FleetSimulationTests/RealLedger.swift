@@ -46,7 +46,8 @@ struct RealLedger: Sendable {
             """
             delete from gaia.job; delete from gaia.worker; delete from gaia.scheduled_job; delete from gaia.waiter;
             delete from gaia.cancellation; delete from gaia.leader; delete from gaia.lock; delete from gaia.lock_waiter;
-            delete from gaia.discarded_job;
+            delete from gaia.discarded_job; delete from gaia.backlog; delete from gaia.lane; delete from gaia.backlog_clock;
+            delete from gaia.dependency; update gaia.subsystem set mode = 'fifo' where name = '\(Self.subsystem)';
             alter sequence gaia.worker_id restart;
             alter sequence gaia.lock_number restart;
             """)
@@ -140,9 +141,55 @@ struct RealLedger: Sendable {
         case .pass(let span):
             try await pass(span)
             for index in due.indices { due[index].dueAt.microsecondsSinceUnixEpoch -= span * 1_000 }
+        case .order(let step): return try await perform(step)
         default: return try await performOnOwners(step)
         }
         return "done"
+    }
+
+    private func perform(_ step: OrderStep) async throws -> String {
+        func keys(_ numbers: [Int]) -> String { "array['\(numbers.map(Self.name).joined(separator: "', '"))']" }
+        let subsystem = "'\(Self.subsystem)'"
+        switch step {
+        case .setMode(let isFair): try await store.setMode(isFair ? .fair : .fifo, of: Self.subsystem)
+        case .store(let question, let owner):
+            return try await store.store([Self.request(question)], by: owner).map(\.words).joined()
+        case .enqueue(let key, let group, let after, let isBySQL):
+            return try await enqueue(key, group, after: after, isBySQL: isBySQL)
+        case .admit(let numbers): return try await value("cardinality(gaia.admit(\(subsystem), \(keys(numbers))))")
+        case .pick(let wanted, let owner, let request, let type):
+            let types = [try Self.job(0, JobContent(type: type), nil).0.type.name]
+            let pick = Pick(subsystem: Self.subsystem, types: types, owner: owner, id: request, wanted: wanted)
+            return "\(try await store.pick(pick).jobs.compactMap { Self.number($0.job.key) }.sorted())"
+        case .claimTaken(let key, let attemptsMax, let isRepeatable):
+            return try await value(
+                "cardinality(gaia.claim_taken(\(subsystem), \(keys([key])), \(attemptsMax), \(isRepeatable)))")
+        case .settle(let key, let isStale, let isPublished, let pause):
+            let time = isStale ? "now()" : "(select taken_at from gaia.backlog where key = '\(Self.name(key))')"
+            let interval = pause.map { "'\($0) milliseconds'" } ?? "null"
+            _ = try await value("gaia.settle(\(subsystem), \(keys([key])), array[\(time)], \(isPublished), \(interval))")
+        case .sweep: return try await value("gaia.sweep_backlog(\(subsystem))")
+        case .review(let term): _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)
+        }
+        return "done"
+    }
+
+    private func value(_ expression: String) async throws -> String {
+        let statement = PostgresStatement(name: "sim-\(expression.utf8.map { UInt64($0) }.reduce(0) { $0 &* 257 &+ $1 })", sql: "select (\(expression))::text")
+        return try await pool.execute(statement).single().get(0)
+    }
+
+    private func enqueue(_ key: Int, _ group: ModelGroup?, after: DependencyRow?, isBySQL: Bool) async throws -> String {
+        var (job, payload) = try Self.job(key, JobContent(), nil)
+        job.group = group.map { JobGroup("g\($0.name)", onFailure: $0.skips ? .skip : .block) }
+        let upstream = after.map { [Upstream(Self.identity($0.upstream), always: $0.always)] } ?? []
+        guard isBySQL else {
+            let request = ScheduleRequest(job: job, payload: payload, delay: .zero, after: upstream)
+            return try await store.schedule([request]).map(\.word).joined()
+        }
+        let options = job.group.map { ", group_name => '\($0.name)', group_failure => '\($0.onFailure.rawValue)'" }
+        return try await value(
+            "gaia.enqueue_after('\(upstream.document)', '\(job.type.name)', '\(payload)', '\(job.key)'\(options ?? ""))")
     }
 
     private func enqueue(_ job: (Job, String), delay: Int64) async throws -> String {
@@ -227,8 +274,10 @@ struct RealLedger: Sendable {
         let by = "- interval '\(span) milliseconds'"
         try await pool.script(
             """
-            update gaia.worker set lease_until = lease_until \(by);
-            update gaia.job set not_before = not_before \(by), created_at = created_at \(by), due_at = due_at \(by);
+            update gaia.worker set lease_until = lease_until \(by), gone_at = gone_at \(by);
+            update gaia.job set not_before = case not_before when gaia.never() then not_before else not_before \(by) end,
+                created_at = created_at \(by), due_at = due_at \(by), finished_at = finished_at \(by);
+            update gaia.backlog set not_before = not_before \(by), taken_at = taken_at \(by);
             update gaia.scheduled_job set due_at = due_at \(by);
             update gaia.lock_waiter set until = until \(by);
             """)
@@ -239,7 +288,8 @@ struct RealLedger: Sendable {
     /// All rows, in the same form as the model.
     func rows() async throws -> [String] {
         let time = { (column: String) in
-            "coalesce(ceil(extract(epoch from \(column) - now()) * 1000 / \(LedgerModel.unit))::int::text, '-')"
+            "case when \(column) > gaia.never() - interval '1 year' then 'never' else "
+                + "coalesce(ceil(extract(epoch from \(column) - now()) * 1000 / \(LedgerModel.unit))::int::text, '-') end"
         }
         let owner = "coalesce(worker || '/' || epoch, '-')"
         let key = "array_position($1::text[], key) - 1"
@@ -261,6 +311,11 @@ struct RealLedger: Sendable {
                 from gaia.job
                 union all
                 select format('scheduled %s %s of %s due %s', \(key), reason, \(owner), \(time("due_at"))) from gaia.scheduled_job
+                union all
+                select format('backlog %s %s priority %s of %s due %s', \(key), state, priority, \(owner), \(time("not_before")))
+                from gaia.backlog
+                union all
+                select format('dependency %s %s', \(key), state) from gaia.dependency
                 union all
                 select format('waiter %s %s', \(key), reply_to) from gaia.waiter
                 union all
