@@ -40,7 +40,9 @@ struct ConformanceTests {
 
     /// - Parameter hasOrder: whether the steps include the backlog and workflows.
     /// - Returns: the first difference and the steps before it; nil if there is none.
-    private static func difference(_ seed: UInt64, _ real: RealLedger, _ mutants: Set<Mutant>, hasOrder: Bool) async throws -> String? {
+    private static func difference(_ seed: UInt64, _ real: RealLedger, _ mutants: Set<Mutant>, hasOrder: Bool)
+        async throws -> String?
+    {
         try await real.clear()
         var random = SplitMix64(seed: seed).split("conformance")
         var model = LedgerModel(keys: LedgerStep.keys, mutants: mutants)
@@ -56,7 +58,9 @@ struct ConformanceTests {
             let (rows, others) = (model.rows, try await real.rows())
             if said == answered, rows == others { continue }
             // The database's clock runs, and the model's does not. If this process stalled, the times cannot be compared.
-            if ContinuousClock.now - begin >= .milliseconds(hasOrder ? model.sweepPatience * 9 / 10 : LedgerModel.unit / 2) {
+            if ContinuousClock.now - begin
+                >= .milliseconds(hasOrder ? model.sweepPatience * 9 / 10 : LedgerModel.unit / 2)
+            {
                 return try await difference(seed, real, mutants, hasOrder: hasOrder)
             }
             return """

@@ -1,7 +1,8 @@
 /// # FleetSimulationTests
 ///
 /// Simulates small fleets in which everything fails. It covers claims, leases, rescue, leadership, retries, completion and locks,
-/// with a virtual clock, and with a broker and a database that lose, delay, repeat and reorder messages. A simulated world takes
+/// with a virtual clock, and with a broker and a database that lose, delay, repeat and reorder messages. Every third world also has
+/// the backlog, with groups, remote workers and switches of the mode, and jobs that wait for others. A simulated world takes
 /// milliseconds. The same seed always gives the same world.
 ///
 /// ```
@@ -14,7 +15,7 @@
 ///                  │      ▼
 ///                  ├─ SimulatedDatabase: sessions, lost answers, late commits
 ///                  │      └─ LedgerModel ◀══ ConformanceTests ══▶ the SQL, in PostgreSQL
-///                  ├─ SimulatedDispatcher
+///                  ├─ SimulatedDispatcher, SimulatedRemoteWorker
 ///                  └─ InvariantChecker: its own account of commits, runs and results; knows every Invariant
 /// ```
 ///
@@ -26,7 +27,8 @@
 /// `Mutant.ofTheFleet` lists known bugs of the fleet. The simulation runs as if they were fixed.
 ///
 /// The simulation does not cover the network protocols, threads, statements that wait for each other's row locks (each call to
-/// the database happens at one instant), time limits of handlers, pauses, schedules, and operators' commands except cancelling.
+/// the database happens at one instant), time limits of handlers, pauses, schedules, priorities, shares of subjects, debounce, limits,
+/// and operators' commands except cancelling and switching the mode.
 ///
 /// | variable | meaning |
 /// |---|---|

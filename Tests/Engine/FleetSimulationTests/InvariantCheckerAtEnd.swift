@@ -5,7 +5,9 @@ import FleetStore
 extension InvariantChecker {
     /// Jobs whose enqueue was confirmed and that have no final state yet, although they need no operator.
     func unfinished(_ ledger: LedgerModel) -> [Int] {
-        accounts.indices.filter { !accounts[$0].acknowledged.isEmpty && ledger.jobs[$0]?.state.isFinal != true && !needsOperator($0, ledger) }
+        accounts.indices.filter {
+            !accounts[$0].acknowledged.isEmpty && ledger.jobs[$0]?.state.isFinal != true && !needsOperator($0, ledger)
+        }
     }
 
     /// Jobs that have a row in the backlog, although they neither block their group nor wait for an operator.

@@ -105,6 +105,31 @@ extension LedgerModel {
         }
     }
 
+    /// gaia.stage_in_backlog
+    ///
+    /// - Returns: how many jobs were admitted.
+    mutating func stageInBacklog(_ due: [ModelDue], term: Int64) -> Int {
+        guard leads(term) else { return 0 }
+        let keys = due.filter { scheduledJobs[$0.key]?.dueAt == $0.dueAt && scheduledJobs[$0.key]?.reason != .answer }
+            .map(\.key)
+        let admitted = admit(keys)
+        for key in keys {
+            guard let row = scheduledJobs[key], row.reason != .answer else { continue }
+            scheduledJobs[key] = admitted.contains(key) ? nil : rescheduled(key, row)
+        }
+        return admitted.count
+    }
+
+    /// What becomes of the scheduled row of a job that cannot start.
+    private func rescheduled(_ key: Int, _ row: ScheduledJobRow) -> ScheduledJobRow? {
+        guard let job = jobs[key] else { return row }
+        let recheck = ScheduledJobRow(dueAt: now + recheckAfter, reason: .recheck, owner: job.owner)
+        if job.state.isFinal { return row.reason == .retry ? nil : ScheduledJobRow(dueAt: now, reason: .answer) }
+        if job.state == .running { return row.reason != .recheck && backlog[key] != nil ? nil : recheck }
+        guard let time = job.notBefore, time > now else { return row }
+        return row.reason == .recheck ? recheck : ScheduledJobRow(dueAt: time, reason: row.reason)
+    }
+
     /// gaia.backlog_allows
     func backlogAllows(_ key: Int, _ owner: WorkerEpoch) -> Bool {
         if mutants.contains(.claimBypassesBacklog) { return true }
@@ -215,6 +240,11 @@ extension LedgerModel {
         return job.notBefore ?? now > now || isPaused ? .away : .ready
     }
 
+    /// `SQL.settleEnded`
+    mutating func settleEnded(_ results: [ModelResult], term: Int64) {
+        if leads(term) { settle(results.filter(\.isInBacklog).map { ModelDelivery(key: $0.key) }, isPublished: true) }
+    }
+
     /// gaia.blocks_group
     private func blocksGroup(_ job: JobRow) -> Bool {
         job.group?.skips == false && (job.state == .discarded || job.state == .indeterminate)
@@ -255,7 +285,8 @@ extension LedgerModel {
     }
 
     /// gaia.publish_now
-    private mutating func publishNow(_ key: Int) {
-        scheduledJobs[key] = ScheduledJobRow(dueAt: now, reason: jobs[key]?.state.isFinal == true ? .answer : .scheduled)
+    mutating func publishNow(_ key: Int) {
+        scheduledJobs[key] = ScheduledJobRow(
+            dueAt: now, reason: jobs[key]?.state.isFinal == true ? .answer : .scheduled)
     }
 }

@@ -40,7 +40,8 @@ extension LedgerModel {
             guard isSame(standing, question), isClaimable(standing, by: owner), backlogAllows(question.key, owner)
             else { return nil }
             row = reclaimed(
-                question.key, standing, by: owner, attemptsMax: question.attemptsMax, isRepeatable: question.isRepeatable)
+                question.key, standing, by: owner, attemptsMax: question.attemptsMax,
+                isRepeatable: question.isRepeatable)
             noteRepeat(question, of: standing)
         } else {
             row = JobRow(
@@ -165,23 +166,18 @@ extension LedgerModel {
         return max(old.token, old.group == nil || mutants.contains(.groupTokenForgotten) ? 0 : groupToken) + 1
     }
 
-    /// `SQL.storeJobs` and `SQL.admitStored`, and `SQL.classify` for the other jobs.
-    mutating func store(_ questions: [ClaimQuestion], by owner: WorkerEpoch) -> [ModelAnswer] {
-        var stored: [Int] = []
-        for question in questions {
-            let row =
-                jobs[question.key]
-                ?? JobRow(
-                    content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo,
-                    createdAt: now, isRepeatable: question.isRepeatable)
-            guard isSame(row, question), isTakeable(row) else { continue }
-            jobs[question.key] = row
-            if question.replyTo != row.replyTo { wait(question) }
-            stored.append(question.key)
-        }
-        admit(stored)
-        var others = classify(questions.filter { !stored.contains($0.key) }, by: owner)[...]
-        return questions.map { stored.contains($0.key) ? .parked : others.removeFirst() }
+    /// `SQL.storeJobs` and `SQL.admitStored`, or `SQL.classify` if the job cannot start.
+    mutating func store(_ question: ClaimQuestion, by owner: WorkerEpoch) -> ModelAnswer {
+        let row =
+            jobs[question.key]
+            ?? JobRow(
+                content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo,
+                createdAt: now, isRepeatable: question.isRepeatable)
+        guard isSame(row, question), isTakeable(row) else { return classify(question, by: owner, isMe: isLive(owner)) }
+        jobs[question.key] = row
+        if question.replyTo != row.replyTo { wait(question) }
+        admit([question.key])
+        return .parked
     }
 
     /// `SQL.classify`
@@ -261,6 +257,7 @@ extension LedgerModel {
         row.endedAt = now
         row.noteError()
         jobs[key] = row
+        if backlog[key] != nil, backlog[key]?.taker == nil { publishNow(key) }
         return (row.state, row.attempt)
     }
 

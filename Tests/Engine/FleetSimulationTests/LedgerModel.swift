@@ -187,7 +187,8 @@ extension LedgerModel {
             let worker = Int64(index + 1)
             return WorkerLiveness(
                 owner: WorkerEpoch(worker: worker, epoch: row.epoch), name: "", renewedAt: row.time,
-                isHeld: row.isRemote || livenessLocks[worker] != nil || isLockLost(row), lease: .milliseconds(row.lease), isRemote: row.isRemote)
+                isHeld: row.isRemote || livenessLocks[worker] != nil || isLockLost(row),
+                lease: .milliseconds(row.lease), isRemote: row.isRemote)
         }
     }
 

@@ -21,6 +21,7 @@ struct ModelDue: Sendable, Equatable {
     var content: JobContent
     var replyTo: Int?
     var isSealed = true
+    var isForBacklog = false
 }
 
 enum ModelScheduling: Sendable, Equatable {
@@ -137,7 +138,7 @@ extension LedgerModel {
             due.append(
                 ModelDue(
                     key: key, dueAt: row.dueAt, reason: row.reason, content: job.content, replyTo: job.replyTo,
-                    isSealed: job.isSealed))
+                    isSealed: job.isSealed, isForBacklog: isFair || backlog[key] != nil || job.group != nil))
         }
         return due.sorted { ($0.dueAt, $0.key) < ($1.dueAt, $1.key) }
     }
@@ -203,7 +204,9 @@ extension LedgerModel {
                 let job = jobs[key]
             else { return nil }
             let replies = waiters[key].union([job.replyTo].compactMap(\.self))
-            return ModelResult(key: key, dueAt: row.dueAt, state: job.state, replies: replies.sorted())
+            return ModelResult(
+                key: key, dueAt: row.dueAt, state: job.state, replies: replies.sorted(),
+                isInBacklog: backlog[key] != nil && backlog[key]?.taker == nil)
         }
     }
 
@@ -242,4 +245,5 @@ struct ModelResult: Sendable {
     let dueAt: Int64
     let state: JobState
     let replies: [Int]
+    let isInBacklog: Bool
 }

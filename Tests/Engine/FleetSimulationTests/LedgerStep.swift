@@ -27,6 +27,8 @@ enum LedgerStep: Sendable {
     case due(term: Int64)
     /// Marks the jobs of the last `due` step as published.
     case staged(term: Int64)
+    /// Moves those jobs of the last `due` step into the backlog that belong there, in the order of their keys.
+    case stageInBacklog(term: Int64)
     /// Reads the due results, and marks them as published.
     case results(term: Int64)
     case cancel(Int)
@@ -183,10 +185,13 @@ extension LedgerModel {
             return refuse(key, content, replyTo: replyTo).map { "\($0.state) in attempt \($0.attempt)" } ?? "not ours"
         case .due(let term):
             due = normalise(self.due(), term: term)
-            return due.map { "\($0.key) \($0.reason)" }.sorted().joined(separator: ", ")
+            return due.map { "\($0.key) \($0.reason) \($0.isForBacklog)" }.sorted().joined(separator: ", ")
         case .staged(let term): return "\(staged(due, term: term))"
+        case .stageInBacklog(let term):
+            return "\(stageInBacklog(due.filter(\.isForBacklog).sorted { $0.key < $1.key }, term: term))"
         case .results(let term):
             let results = dueResults(term: term)
+            settleEnded(results, term: term)
             published(results, term: term)
             return results.map { "\($0.key) \($0.state) \($0.replies)" }.sorted().joined(separator: ", ")
         case .cancel(let key): return cancel(key).rawValue

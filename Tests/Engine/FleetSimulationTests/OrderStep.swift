@@ -33,11 +33,12 @@ extension LedgerStep {
         if !absent.isEmpty, draw(0..<2) == 0 {
             guard ledger.isFair else { return .order(.setMode(isFair: true)) }
             let new = random.pick(absent)
-            let after = new > 0 && draw(0..<4) == 0 ? DependencyRow(upstream: draw(0..<new), always: draw(0..<3) == 0) : nil
+            let after =
+                new > 0 && draw(0..<4) == 0 ? DependencyRow(upstream: draw(0..<new), always: draw(0..<3) == 0) : nil
             let group = after == nil ? ModelGroup(name: draw(0..<5) / 4, skips: draw(0..<2) == 0) : nil
             return .order(.enqueue(new, group, after: after, isBySQL: draw(0..<4) == 0))
         }
-        switch draw(0..<24) {
+        switch draw(0..<25) {
         case 0: return .order(.setMode(isFair: draw(0..<2) == 0))
         case 1: return .order(.store(question, owner))
         case 2, 3: return .order(.admit(Array(0..<keys).shuffled(using: &random)))
@@ -54,11 +55,16 @@ extension LedgerStep {
         case 16...19:
             return .order(
                 .settle(
-                    key, isStale: draw(0..<8) == 0, isPublished: draw(0..<2) == 0, pause: draw(0..<6) == 0 ? 50_000 : nil))
+                    key, isStale: draw(0..<8) == 0, isPublished: draw(0..<2) == 0,
+                    pause: draw(0..<6) == 0 ? 50_000 : nil))
         case 20: return .order(.sweep)
         case 21: return .order(.review(term: ledger.term - (draw(0..<6) == 0 ? 1 : 0)))
-        case 22: return random.pick([.due(term: ledger.term), .results(term: ledger.term)])
-        default: return random.pick([.pass(100_000), .endEpoch(owner, isSilent: true, term: ledger.term), .cancel(key)])
+        case 22, 23:
+            return random.pick([
+                .due(term: ledger.term), .stageInBacklog(term: ledger.term), .results(term: ledger.term),
+            ])
+        default:
+            return random.pick([.pass(100_000), .endEpoch(owner, isSilent: true, term: ledger.term), .cancel(key)])
         }
     }
 }
@@ -68,9 +74,10 @@ extension LedgerModel {
     mutating func perform(_ step: OrderStep) -> String {
         switch step {
         case .setMode(let isFair): self.isFair = isFair
-        case .store(let question, let owner): return store([question], by: owner).map(\.words).joined()
+        case .store(let question, let owner): return store(question, by: owner).words
         case .enqueue(let key, let group, let after, let isBySQL):
-            return "\(schedule(key, JobContent(), replyTo: nil, delay: 0, isBySQL: isBySQL, group: group, after: after))"
+            return
+                "\(schedule(key, JobContent(), replyTo: nil, delay: 0, isBySQL: isBySQL, group: group, after: after))"
         case .admit(let keys): return "\(admit(keys).count)"
         case .pick(let wanted, let owner, let request, let type):
             pick(wanted, by: owner, request: request, type: type)

@@ -138,6 +138,8 @@ extension Plan {
         isFair = chance(80)
         remoteWorkers = chance(50) ? 1 + (chance(50) ? 1 : 0) : 0
         let begin = Int64.random(in: 0...2_000, using: &random)
+        // Remote workers can run any payload.
+        for key in jobs.indices where remoteWorkers > 0 { jobs[key].isFlawed = false }
         for key in jobs.indices where !jobs[key].isFlawed {
             if isFair, chance(50) {
                 jobs[key].group = ModelGroup(name: chance(70) ? 0 : 1, skips: chance(50))
@@ -159,7 +161,8 @@ extension Plan {
         for kind in kinds where chance(40) {
             faults.append(
                 Fault(
-                    at: Int64.random(in: Self.span, using: &random), length: Int64.random(in: 50...4_500, using: &random),
+                    at: Int64.random(in: Self.span, using: &random),
+                    length: Int64.random(in: 50...4_500, using: &random),
                     kind: kind))
         }
     }

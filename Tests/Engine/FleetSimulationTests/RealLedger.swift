@@ -126,10 +126,15 @@ struct RealLedger: Sendable {
             return try await store.schedule([request]).map(\.word).joined()
         case .due(let term):
             due = try await store.normalise(try await store.due(atMost: 100), term: term)
-            return due.map { "\(Self.number($0.job.key) ?? -1) \($0.reason)" }.sorted().joined(separator: ", ")
+            return due.map { "\(Self.number($0.job.key) ?? -1) \($0.reason) \($0.isForBacklog)" }.sorted().joined(
+                separator: ", ")
         case .staged(let term): return "\(try await store.staged(due, term: term))"
+        case .stageInBacklog(let term):
+            let jobs = due.filter(\.isForBacklog).sorted { Self.number($0.job.key) ?? 0 < Self.number($1.job.key) ?? 0 }
+            return "\(try await store.stageInBacklog(jobs, term: term))"
         case .results(let term):
             let results = try await store.dueResults(atMost: 100, term: term)
+            try await store.settleEnded(results.filter(\.isInBacklog).map(\.identity), term: term)
             try await store.published(results.map { ($0, nil) }, term: term)
             return results.map { due in
                 let replies = due.replies.compactMap { Int($0.queue) }.sorted()
@@ -167,7 +172,8 @@ struct RealLedger: Sendable {
         case .settle(let key, let isStale, let isPublished, let pause):
             let time = isStale ? "now()" : "(select taken_at from gaia.backlog where key = '\(Self.name(key))')"
             let interval = pause.map { "'\($0) milliseconds'" } ?? "null"
-            _ = try await value("gaia.settle(\(subsystem), \(keys([key])), array[\(time)], \(isPublished), \(interval))")
+            _ = try await value(
+                "gaia.settle(\(subsystem), \(keys([key])), array[\(time)], \(isPublished), \(interval))")
         case .sweep: return try await value("gaia.sweep_backlog(\(subsystem))")
         case .review(let term): _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)
         }
@@ -175,11 +181,14 @@ struct RealLedger: Sendable {
     }
 
     private func value(_ expression: String) async throws -> String {
-        let statement = PostgresStatement(name: "sim-\(expression.utf8.map { UInt64($0) }.reduce(0) { $0 &* 257 &+ $1 })", sql: "select (\(expression))::text")
+        // Texts that differ only in the encoding of a key compare as equal, so their statements need different names.
+        let name = "sim-\(Array(expression.utf8).hashValue.magnitude)"
+        let statement = PostgresStatement(name: name, sql: "select (\(expression))::text")
         return try await pool.execute(statement).single().get(0)
     }
 
-    private func enqueue(_ key: Int, _ group: ModelGroup?, after: DependencyRow?, isBySQL: Bool) async throws -> String {
+    private func enqueue(_ key: Int, _ group: ModelGroup?, after: DependencyRow?, isBySQL: Bool) async throws -> String
+    {
         var (job, payload) = try Self.job(key, JobContent(), nil)
         job.group = group.map { JobGroup("g\($0.name)", onFailure: $0.skips ? .skip : .block) }
         let upstream = after.map { [Upstream(Self.identity($0.upstream), always: $0.always)] } ?? []
@@ -189,7 +198,8 @@ struct RealLedger: Sendable {
         }
         let options = job.group.map { ", group_name => '\($0.name)', group_failure => '\($0.onFailure.rawValue)'" }
         return try await value(
-            "gaia.enqueue_after('\(upstream.document)', '\(job.type.name)', '\(payload)', '\(job.key)'\(options ?? ""))")
+            "gaia.enqueue_after('\(upstream.document)', '\(job.type.name)', '\(payload)', '\(job.key)'\(options ?? ""))"
+        )
     }
 
     private func enqueue(_ job: (Job, String), delay: Int64) async throws -> String {

@@ -218,16 +218,26 @@ final class SimulatedDispatcher: Process {
             self, .other, { $0.dueResults(term: term) },
             then: ifStillCurrent { [self] due in
                 guard let due, !due.isEmpty else { return again(after: 1_000, results) }
-                let messages = due.flatMap { row -> [SimulatedMessage] in
-                    [.result(key: row.key, state: row.state, id: JobResult(row.key, row.state).id)]
-                        + row.replies.map { .reply(key: row.key, state: row.state, to: $0) }
-                }
-                world.broker.publish(
-                    messages, by: self,
-                    then: ifStillCurrent { [self] outcomes in
-                        if outcomes.contains(false) { return again(after: world.draw(50...100), results) }
-                        deleteResults(due, term)
+                guard due.contains(where: \.isInBacklog) else { return publishResults(due, term) }
+                world.database.ask(
+                    self, .staged(term: term), { $0.settleEnded(due, term: term) },
+                    then: ifStillCurrent { [self] (done: Void?) in
+                        if done == nil { return again(after: world.draw(50...100), results) }
+                        publishResults(due, term)
                     })
+            })
+    }
+
+    private func publishResults(_ due: [ModelResult], _ term: Int64) {
+        let messages = due.flatMap { row -> [SimulatedMessage] in
+            [.result(key: row.key, state: row.state, id: JobResult(row.key, row.state).id)]
+                + row.replies.map { .reply(key: row.key, state: row.state, to: $0) }
+        }
+        world.broker.publish(
+            messages, by: self,
+            then: ifStillCurrent { [self] outcomes in
+                if outcomes.contains(false) { return again(after: world.draw(50...100), results) }
+                deleteResults(due, term)
             })
     }
 
@@ -261,7 +271,18 @@ final class SimulatedDispatcher: Process {
             })
     }
 
+    private func stageInBacklog(_ due: [ModelDue], _ term: Int64) {
+        world.database.ask(
+            self, .staged(term: term), { $0.stageInBacklog(due.filter(\.isForBacklog), term: term) },
+            then: ifStillCurrent { [self] count in
+                let others = due.filter { !$0.isForBacklog }
+                if count == nil || others.isEmpty { return again(after: 20, stage) }
+                publishSealed(others, term)
+            })
+    }
+
     private func publishSealed(_ due: [ModelDue], _ term: Int64) {
+        if due.contains(where: \.isForBacklog) { return stageInBacklog(due, term) }
         if world.mutants.contains(.deletesBeforePublish) {
             return deletePublished(due, term, then: { self.publish(due, term) })
         }

@@ -29,7 +29,9 @@ final class SimulatedProducer: Process {
         let job = world.plan.jobs[key]
         if let delay = publish.delay {
             return world.database.ask(self, .other) {
-                $0.schedule(key, content, replyTo: replyTo, delay: delay, isBySQL: publish.isBySQL, group: job.group, after: job.after)
+                $0.schedule(
+                    key, content, replyTo: replyTo, delay: delay, isBySQL: publish.isBySQL, group: job.group,
+                    after: job.after)
             } then: { [self] answer in
                 guard let answer, answer != .needsFairMode else { return again() }
                 // A delayed repeat gets the answer 'duplicate' and no reply later.

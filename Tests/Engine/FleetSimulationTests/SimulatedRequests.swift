@@ -14,6 +14,8 @@ extension SimulatedWorker {
         switch request {
         case .claim(let batch, let owner): claim(batch, owner, reply)
         case .classify(let batch, let owner): classify(batch, owner, isRepeat: true, batch.map { _ in nil }, reply)
+        case .store(let batch, let owner): store(batch, owner, reply)
+        case .backlog(let request): settleAndPick(request, reply)
         case .hold: preconditionFailure("nothing is paused in the simulation")
         case .runAlone(let suspect):
             let (key, token) = (suspect.arrival.identity.number, suspect.ownership.token)
@@ -39,7 +41,8 @@ extension SimulatedWorker {
                 guard let owned, !owned.isEmpty else { return reply(owned.map { _ in .disowned }) }
                 database.ask(self, .disown, { $0.disown(owned) }) { reply($0.map { _ in .disowned }) }
             }
-        case .release(let owner): database.ask(self, .release(owner), { $0.release(owner) }) { reply($0.map { .released }) }
+        case .release(let owner):
+            database.ask(self, .release(owner), { $0.release(owner) }) { reply($0.map { .released }) }
         }
     }
 
@@ -54,7 +57,7 @@ extension SimulatedWorker {
         }
     }
 
-    private func question(_ arrival: Arrival) -> ClaimQuestion {
+    func question(_ arrival: Arrival) -> ClaimQuestion {
         let job = world.plan.jobs[arrival.identity.number]
         return ClaimQuestion(
             key: arrival.identity.number, content: JobContent(arrival), attemptsMax: job.attemptsMax,
@@ -103,7 +106,8 @@ extension SimulatedWorker {
     private func refuse(_ refusal: RejectedDelivery, _ reply: @escaping Reply) {
         let delivery = refusal.delivery
         let aside = WorkerCore.Response.refused(Publication(refusal, worker: name, frameMax: 131_072))
-        guard refusal.rejection.reason == .invalidParameters, !world.mutants.contains(.refusalForgotten),
+        guard refusal.rejection.reason == .invalidParameters,
+            refusal.tag.backlog != nil || !world.mutants.contains(.refusalForgotten),
             let key = delivery.properties.messageID.flatMap({ Int($0) })
         else { return reply(aside) }
         let content = JobContent(type: 0, payload: JobContent.number(String(decoding: delivery.body, as: UTF8.self)))
@@ -116,9 +120,9 @@ extension SimulatedWorker {
         } then: { [self] answer in
             guard let (ended, waiters) = answer else { return reply(nil) }
             world.note(.refused, self, key, number: ended == nil ? 0 : 1)
-            guard let ended else { return reply(aside) }
             var publication = Publication()
-            publication.acknowledge = delivery.tag
+            publication.settle(refusal.tag)
+            guard let ended else { return reply(refusal.tag.backlog == nil ? aside : .refused(publication)) }
             publication.answer(
                 with: JobResult(key, ended.state), replyTo: replyTo, correlationID: nil, waiters: waiters)
             reply(.refused(publication))
@@ -133,7 +137,7 @@ extension SimulatedWorker {
                 key: $0.run.identity.number, token: $0.run.ownership.token, settlement: $0.settlement)
         }
         if world.mutants.contains(.ackBeforeCommit) {
-            world.broker.acknowledge(settledRuns.map(\.run.arrival.tag), by: self)
+            world.broker.acknowledge(settledRuns.compactMap(\.run.arrival.tag.message), by: self)
         }
         world.database.ask(
             self, .complete(completions),

@@ -27,7 +27,7 @@ final class SimulatedWorker: Process {
 
     /// The clock that the core sees.
     private static let beginning = ContinuousClock.now
-    private var clock: ContinuousClock.Instant { Self.beginning + .milliseconds(world.now) }
+    var clock: ContinuousClock.Instant { Self.beginning + .milliseconds(world.now) }
     /// When the open renewal was sent. Only a mutant uses it.
     private var renewalAsked: ContinuousClock.Instant?
 
@@ -57,6 +57,7 @@ final class SimulatedWorker: Process {
                 var settings = WorkerCore.Settings(
                     slots: ["test": world.plan.slots], lease: .milliseconds(Timing.lease),
                     drain: .milliseconds(Timing.drain))
+                settings.types = ["test": [SimulatedJob.type]]
                 settings.flush = .milliseconds(Timing.flush)
                 settings.cancellationGrace = .milliseconds(Timing.cancellationGrace)
                 core = WorkerCore(
@@ -66,6 +67,10 @@ final class SimulatedWorker: Process {
                 connect()
                 tick()
                 pollCancellations()
+                if world.plan.hasOrder {
+                    pollBacklog()
+                    compareClaims()
+                }
             }
         }
     }

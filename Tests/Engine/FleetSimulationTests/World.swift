@@ -57,7 +57,9 @@ final class World {
     private(set) lazy var broker = SimulatedBroker(self)
     private lazy var workers = (0..<plan.workers).map { SimulatedWorker(self, name: "worker \($0)") }
     private lazy var dispatchers = (0..<plan.dispatchers).map { SimulatedDispatcher(self, name: "dispatcher \($0)") }
-    private lazy var remoteWorkers = (0..<plan.remoteWorkers).map { SimulatedRemoteWorker(self, name: "remote worker \($0)") }
+    private lazy var remoteWorkers = (0..<plan.remoteWorkers).map {
+        SimulatedRemoteWorker(self, name: "remote worker \($0)")
+    }
     private var processes: [Process] { workers as [Process] + dispatchers as [Process] + remoteWorkers as [Process] }
     private lazy var producer = SimulatedProducer(self, name: "producer")
     /// Faults of the kind `crashAtStep` that have not happened yet.
