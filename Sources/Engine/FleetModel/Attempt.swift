@@ -40,20 +40,21 @@ extension Outcome {
     ///
     /// - Parameter timeout: the time limit of the job's type.
     package func after(_ interruption: Interruption?, timeout: Duration) -> Outcome {
-        guard case .failed(let failure) = self, let interruption else { return self }
-        switch interruption {
-        case .cancelled(let reason): return .cancelled(JobFailure(.permanent, code: "cancelled", message: reason))
+        switch (self, interruption) {
+        case (.succeeded, _): self
+        // Also after a snooze, which would let the job wait for up to a day.
+        case (_, .cancelled(let reason)): .cancelled(JobFailure(.permanent, code: "cancelled", message: reason))
         // The job may have had its effect. Whatever interrupted it, it must not run again without an operator's decision.
-        case _ where failure.kind == .unsafe: return self
-        case .handBack: return .handedBack
-        case .timeout:
-            return .failed(
+        case (.failed(let failure), _) where failure.kind == .unsafe: self
+        case (.failed, .handBack): .handedBack
+        case (.failed(let failure), .timeout):
+            .failed(
                 JobFailure(
                     .transient, code: "timeout",
                     message: "the attempt took longer than \(timeout) and was cancelled (\(failure.code))"))
-        case .deadline:
-            return .failed(
-                JobFailure(.permanent, code: "deadline", message: "the job did not finish before its deadline"))
+        case (.failed, .deadline):
+            .failed(JobFailure(.permanent, code: "deadline", message: "the job did not finish before its deadline"))
+        default: self
         }
     }
 }

@@ -42,8 +42,8 @@ package struct PulledAttempt: Sendable {
             let why =
                 "it was released after a failover or a restore, and may have been completed before; decide with: gaia job resolve"
             outcome = .failed(JobFailure(.unsafe, code: "worker-lost", message: why))
-        } else if let cancelReason, !outcome.isSuccess {
-            outcome = .cancelled(JobFailure(.permanent, code: "cancelled", message: cancelReason))
+        } else if let cancelReason {
+            outcome = outcome.after(.cancelled(cancelReason), timeout: .zero)
         }
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
@@ -306,8 +306,4 @@ extension PostgresRow {
     fileprivate func delivery(of claim: ClaimID) throws -> BacklogDelivery? {
         try get(2, as: PostgresTimestamp?.self).map { BacklogDelivery(claim.identity, takenAt: $0) }
     }
-}
-
-extension Outcome {
-    fileprivate var isSuccess: Bool { if case .succeeded = self { true } else { false } }
 }

@@ -1,0 +1,133 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import Testing
+
+@Suite("The same rules for all kinds of worker", .timeLimit(.minutes(30)))
+struct SameRulesTests {
+    @Test("Each history of a job has the same end", arguments: WorkerKind.allCases, [true, false])
+    func histories(kind: WorkerKind, isRepeatable: Bool) async throws {
+        try await PullLedger.with { pull in
+            var player = try await HistoryPlayer(kind, isRepeatable: isRepeatable, pull)
+            for (number, history) in JobHistory.all(isRepeatable: isRepeatable).enumerated() {
+                let end = try await player.play(history.events, key: "k\(number)")
+                // A job that is left over would spoil all later histories.
+                try #require(end == history.finished().summary, "after \(history.events)")
+            }
+        }
+    }
+
+    @Test("The histories reach every end")
+    func ends() {
+        let histories = [true, false].flatMap { JobHistory.all(isRepeatable: $0) }.map { $0.finished() }
+        #expect(
+            Set(histories.map { "\($0.state) \($0.state == .succeeded ? "" : $0.errors.last ?? "")" }) == [
+                "succeeded ", "cancelled cancelled", "indeterminate worker-lost", "discarded busy", "discarded deadline",
+                "discarded poison",
+            ])
+    }
+}
+
+/// What happens to a job, and what must follow from it.
+struct JobHistory: Sendable {
+    enum Event: CaseIterable, Sendable {
+        /// A worker asks for the job, when it is due.
+        case claim
+        case cancel
+        /// The handler ends like this.
+        case snooze, fail
+        /// The leader ends the worker's epoch.
+        case die
+        /// The worker starts again under its name, before the leader has missed it.
+        case restart
+        /// The job's deadline passes.
+        case deadline
+        /// The subsystem is paused, or resumed.
+        case pause
+    }
+
+    static let attemptsMax = 2
+
+    let isRepeatable: Bool
+    private(set) var events: [Event] = []
+    private(set) var state = JobState.queued
+    private(set) var errors: [String] = []
+    private var attempt = 0
+    private var crashes = 0
+    /// The number of each attempt that has started.
+    private var runs: [Int] = []
+
+    private init(isRepeatable: Bool) { self.isRepeatable = isRepeatable }
+
+    /// All histories of up to four events, and those in which up to three attempts end badly.
+    static func all(isRepeatable: Bool) -> [JobHistory] {
+        func extend(_ histories: [JobHistory], by events: [Event]) -> [JobHistory] {
+            histories.flatMap { history in events.filter(history.allows).map(history.adding) }
+        }
+        var (short, long) = ([JobHistory(isRepeatable: isRepeatable)], [JobHistory(isRepeatable: isRepeatable)])
+        var all = short
+        for _ in 1...4 {
+            short = extend(short, by: Event.allCases)
+            all += short
+        }
+        for _ in 1...3 { long = extend(extend(long, by: [.claim]), by: [.snooze, .fail, .die, .restart]) }
+        return all + long + extend(long, by: [.cancel, .deadline])
+    }
+
+    var summary: String { "\(state.rawValue) in attempt \(attempt), crashes \(crashes), errors [\(errors.joined(separator: " "))], rows 0, runs \(runs)" }
+
+    /// The history after the pause has ended, and a worker has let the job succeed if it could start.
+    func finished() -> JobHistory {
+        var history = isPaused ? adding(.pause) : self
+        if history.state == .queued { history = history.adding(.claim) }
+        if history.state == .running { history.state = .succeeded }
+        return history
+    }
+
+    // MARK: The rules
+
+    private var isPaused: Bool { !events.count { $0 == .pause }.isMultiple(of: 2) }
+
+    private func allows(_ event: Event) -> Bool {
+        switch event {
+        case .claim: state == .queued
+        case .snooze, .fail, .die, .restart: state == .running
+        // Also after the end, because the ledger may not know yet that the job has ended.
+        case .cancel: !events.contains(.cancel)
+        case .deadline: !runs.isEmpty && !events.contains(.deadline)
+        case .pause: true
+        }
+    }
+
+    private func adding(_ event: Event) -> JobHistory {
+        var next = self
+        next.events.append(event)
+        next.apply(event)
+        if next.state == .queued, next.events.contains(.cancel) { next.end(.cancelled, "cancelled") }
+        return next
+    }
+
+    private mutating func apply(_ event: Event) {
+        switch event {
+        case .claim where isPaused, .cancel, .deadline, .pause: break
+        case .claim where events.contains(.deadline): end(.discarded, "deadline")
+        case .claim:
+            (state, attempt) = (.running, attempt + 1)
+            runs.append(attempt)
+        case .snooze where events.contains(.cancel), .fail where events.contains(.cancel): end(.cancelled, "cancelled")
+        case .snooze: (state, attempt) = (.queued, attempt - 1)
+        case .fail: end(attempt < Self.attemptsMax ? .queued : .discarded, "busy")
+        case .die, .restart:
+            crashes += 1
+            if !isRepeatable { return end(.indeterminate, "worker-lost") }
+            if crashes == 3 { return end(.discarded, "poison") }
+            attempt -= 1
+            end(.queued, "worker-lost")
+        }
+    }
+
+    private mutating func end(_ state: JobState, _ error: String) {
+        self.state = state
+        errors.append(error)
+    }
+}
