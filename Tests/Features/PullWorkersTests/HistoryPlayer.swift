@@ -44,7 +44,8 @@ struct HistoryPlayer {
 
     private var request: ClaimRequest {
         let job = Ledger.request(key, deadline: .seconds(3_600))
-        return ClaimRequest(job: job.job, payload: job.payload, attemptsMax: JobHistory.attemptsMax, isRepeatable: isRepeatable)
+        return ClaimRequest(
+            job: job.job, payload: job.payload, attemptsMax: JobHistory.attemptsMax, isRepeatable: isRepeatable)
     }
 
     /// - Returns: the end, in the form of ``JobHistory/summary``.
@@ -78,9 +79,12 @@ struct HistoryPlayer {
         case .snooze: try await end(with: .snoozed(JobSnooze(for: .seconds(60))))
         case .fail: try await end(with: .failed(JobFailure(.transient, code: "busy", message: "")))
         case .die, .restart: try await loseWorker(isRestart: event == .restart)
-        case .deadline: try await pull.ledger.pool.script("update gaia.job set deadline_at = now() where key = '\(key)'")
+        case .deadline:
+            try await pull.ledger.pool.script("update gaia.job set deadline_at = now() where key = '\(key)'")
         case .pause:
-            _ = isPaused ? try await store.resume(Ledger.subsystem) : try await store.pause(Ledger.subsystem, reason: "")
+            _ =
+                isPaused
+                ? try await store.resume(Ledger.subsystem) : try await store.pause(Ledger.subsystem, reason: "")
             isPaused.toggle()
         }
     }
@@ -119,13 +123,16 @@ struct HistoryPlayer {
         case .pull:
             guard let claim = try await pull.claim(caller, atMost: 1).first else { return }
             let attempt = try await pull.record(key).attempt
-            ownership = Ownership(token: claim.token, attempt: Int(attempt), attemptsMax: JobHistory.attemptsMax, remaining: nil)
+            ownership = Ownership(
+                token: claim.token, attempt: Int(attempt), attemptsMax: JobHistory.attemptsMax, remaining: nil)
             runs.append(Int(attempt))
         }
     }
 
     private mutating func claim() async throws {
-        guard let owned = try await pull.ledger.claim(request, by: owner).ownership else { return try await acknowledge() }
+        guard let owned = try await pull.ledger.claim(request, by: owner).ownership else {
+            return try await acknowledge()
+        }
         if owned.isSuspect { _ = try await store.runAlone(Ledger.identity(key), token: owned.token) }
         ownership = owned
         runs.append(owned.attempt)

@@ -22,7 +22,8 @@ struct SameRulesTests {
         let histories = [true, false].flatMap { JobHistory.all(isRepeatable: $0) }.map { $0.finished() }
         #expect(
             Set(histories.map { "\($0.state) \($0.state == .succeeded ? "" : $0.errors.last ?? "")" }) == [
-                "succeeded ", "cancelled cancelled", "indeterminate worker-lost", "discarded busy", "discarded deadline",
+                "succeeded ", "cancelled cancelled", "indeterminate worker-lost", "discarded busy",
+                "discarded deadline",
                 "discarded poison",
             ])
     }
@@ -74,7 +75,9 @@ struct JobHistory: Sendable {
         return all + long + extend(long, by: [.cancel, .deadline])
     }
 
-    var summary: String { "\(state.rawValue) in attempt \(attempt), crashes \(crashes), errors [\(errors.joined(separator: " "))], rows 0, runs \(runs)" }
+    var summary: String {
+        "\(state.rawValue) in attempt \(attempt), crashes \(crashes), errors [\(errors.joined(separator: " "))], rows 0, runs \(runs)"
+    }
 
     /// The history after the pause has ended, and a worker has let the job succeed if it could start.
     func finished() -> JobHistory {
