@@ -1,5 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStatus
@@ -21,6 +22,10 @@ package struct SessionsFeature: PullSubsystemFeature {
     package init() {}
 
     package func web(_ context: WebContext) -> (any WebPart)? { SessionAPI(store: context.store) }
+
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [TaskDuty(context)] }
+
+    package var faults: [Fault] { [.offersStuck] }
 
     package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
         TaskStatus(affinityWait: try settings.settings(PullSettings.self).affinityWait)

@@ -1,9 +1,15 @@
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
 import PostgresClient
 import PullWorkersFeature
+
+extension Fault {
+    package static let offersStuck = Fault(
+        "offers-stuck", .error, "Tasks wait for a session, but no live session can take them.", hasAlarm: true)
+}
 
 /// Tasks that no live session can take.
 package struct StuckTasks: Sendable, Equatable {
@@ -21,6 +27,24 @@ extension FleetStore {
         try await pool.execute(SQL.tasksStuck, [.int64(Int64(FleetOverview.countMax))]).map {
             try StuckTasks(reason: $0.get(0), count: $0.get(1), oldest: .milliseconds($0.get(2, as: Int.self)))
         }
+    }
+}
+
+/// Measures for how long tasks have been stuck.
+final class TaskDuty: Duty {
+    private let store: FleetStore
+    private let record: LeadershipRecord
+    let wakeUp = AsyncSignal()
+
+    init(_ context: DutyContext) { (store, record) = (context.store, context.record) }
+
+    var name: String { "tasks" }
+
+    func round(term _: Int64) async throws -> Duration {
+        let oldest = try await store.stuckTasks().map(\.oldest).max() ?? .zero
+        record.measured(
+            by: name, [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
+        return .seconds(10)
     }
 }
 

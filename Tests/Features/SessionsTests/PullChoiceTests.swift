@@ -31,16 +31,15 @@ struct PullChoiceTests {
         }
     }
 
-    @Test("A closed lesson discards a new task, even one with a cancel request, and keeps the tasks that wait")
+    @Test("A closed lesson discards a new task, and keeps the tasks that wait")
     func closedLesson() async throws {
         try await PullLedger.with { pull in
             try await pull.offer("waits", lesson: "l")
             _ = try await pull.store.putLesson("l", isClosed: true)
-            let _: String = try await pull.value("select gaia.cancel('session', 'cancelled', 'not needed')")
-            for key in ["waits", "new", "cancelled"] { try await pull.offer(key, lesson: "l") }
+            for key in ["waits", "new"] { try await pull.offer(key, lesson: "l") }
             let discarded: String = try await pull.value(
                 "select string_agg(key, ' ' order by key) from gaia.job where state = 'discarded'")
-            #expect(discarded == "cancelled new")
+            #expect(discarded == "new")
             #expect(try await pull.keys(pull.session("me")) == ["waits"])
         }
     }
@@ -50,8 +49,8 @@ struct PullChoiceTests {
         try await PullLedger.with { pull in
             let (other, own) = (try await pull.session("other"), try await pull.session("own") { $0.lesson = "l" })
             func match(_ waiting: PullCaller...) async throws -> [Int64] {
-                try await pull.store.match(
-                    waiting.map(\.owner.worker), affinityWait: PullLedger.affinityWait, atMost: 9)
+                try await TaskChoice(affinityWait: PullLedger.affinityWait)
+                    .match(waiting.map(\.owner.worker), atMost: 9, in: pull.store)
             }
             try await pull.offer("old", lesson: "l")
             #expect(try await pull.keys(other) == [])
@@ -84,10 +83,10 @@ struct PullChoiceTests {
             try await pull.offer("both", lesson: "l", capabilities: ["swift", "gpu"])
             try await pull.offer("one", lesson: "l", capabilities: ["swift"])
             #expect(try await pull.keys(pull.session("a") { $0.capabilities = ["swift"] }) == ["one"])
-            #expect(try await pull.store.stuckOffers().map(\.reason) == ["no session has the capabilities gpu, swift"])
+            #expect(try await pull.store.stuckTasks().map(\.reason) == ["no session has the capabilities gpu, swift"])
             #expect(try await pull.store.tasks(ofLesson: "l", atMost: 9).map(\.stage) == ["stuck", "running"])
             let able = try await pull.session("b") { $0.capabilities = ["gpu", "swift", "go"] }
-            #expect(try await pull.store.stuckOffers() == [])
+            #expect(try await pull.store.stuckTasks() == [])
             #expect(try await pull.keys(able) == ["both"])
         }
     }
@@ -118,13 +117,51 @@ struct PullChoiceTests {
         }
     }
 
-    @Test("A claim that is over its time limit returns the jobs that it has")
-    func timeLimit() async throws {
+    /// Stores a task with options of its job.
+    private func add(_ key: String, to pull: PullLedger, configure: (inout Job) throws -> Void) async throws {
+        var job = try Job(SessionTask(title: key, instructions: "a\0b"), key: key)
+        try configure(&job)
+        let request = ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 3)
+        _ = try await pull.store.store([request], by: pull.intake)
+    }
+
+    @Test("A task has no priority but that of its job")
+    func onePriority() {
+        let error = #expect(throws: InvalidParameters.self) {
+            try PayloadCoding.decode(SessionTask.self, from: Array(#"{"title": "t", "priority": 1}"#.utf8))
+        }
+        #expect(String(describing: error).contains("--priority"))
+    }
+
+    @Test("The tasks of a group run one at a time and in order, whatever their priority")
+    func group() async throws {
         try await PullLedger.with { pull in
-            for key in ["a", "b"] { try await pull.offer(key) }
-            var request = PullRequest(try await pull.session("me"), id: "r", jobsMax: 2)
-            request.timeLimit = .zero
-            #expect(try await pull.store.claim(request, affinityWait: .zero).jobs.count == 1)
+            let me = try await pull.session("me")
+            for (priority, key) in ["first", "second"].enumerated() {
+                try await add(key, to: pull) {
+                    try $0.setOrder(priority: priority, group: "g", onFailure: nil, debounce: nil, debounceMax: nil)
+                }
+            }
+            let claims = try await pull.claim(me)
+            #expect(claims.map(\.identity.key) == ["first"])
+            try await pull.settle(claims.head(), by: me)
+            #expect(try await pull.keys(me) == ["second"])
+        }
+    }
+
+    @Test(
+        "Limits apply to tasks, and a subject at its limit holds up no other",
+        arguments: [("subject.session.*", ["a1", "b1"]), ("subsystem.session", ["a1"]), ("type.session.task.v1", ["a1"])])
+    func limits(_ name: String, _ expected: [String]) async throws {
+        try await PullLedger.with { pull in
+            try await pull.store.setLimit(name, rate: nil, concurrency: 1)
+            let me = try await pull.session("me")
+            for key in ["a1", "a2", "b1"] { try await add(key, to: pull) { $0.subject = String(key.prefix(1)) } }
+            let claims = try await pull.claim(me)
+            #expect(claims.map(\.identity.key) == expected)
+            #expect(try await pull.keys(me) == [])
+            try await pull.settle(claims.head(), by: me)
+            #expect(try await pull.keys(me) == ["a2"])
         }
     }
 
@@ -192,7 +229,7 @@ struct PullChoiceTests {
                     }
                     let before = try await total()
                     try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
-                    _ = try await pull.store.match([me.owner.worker], affinityWait: .zero, atMost: 2)
+                    _ = try await TaskChoice(affinityWait: .zero).match([me.owner.worker], atMost: 2, in: pull.store)
                     let claim = try #require(try await pull.claim(me, atMost: 1, request: key).first)
                     _ = try await pull.claim(me, request: key)
                     try await pull.store.withdraw(PullRequest(me, id: key, jobsMax: 1))
@@ -213,9 +250,9 @@ struct PullChoiceTests {
                     set statement_timeout = 0;
                     insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
                     select 'session', n, 'session.task.v1', 'queued', 3, '{}', '' from generate_series(1, 100000) n;
-                    insert into gaia.offer (subsystem, key, bucket, type, priority, capabilities, alone, paths, prefixes, since)
-                    select 'session', n, 'session/' || n % 10, 'session.task.v1', n % 10,
-                        case n % 10 when 0 then '{}' else array['gpu'] end, false, '{}', '{}', now()
+                    insert into gaia.ready_task (key, bucket, priority, capabilities, subject, paths, prefixes, since, turn)
+                    select n, lpad((n % 10)::text, 32, '0')::uuid, n % 10, case n % 10 when 0 then '{}' else array['gpu'] end,
+                        '', '{}', '{}', now(), n
                     from generate_series(1, 100000) n;
                     """)
                 let read = try await rowsRead(for: "second")

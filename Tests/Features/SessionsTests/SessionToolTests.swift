@@ -44,7 +44,7 @@ struct SessionToolTests {
             try await ada.send("renew", #", "question": "Which branch?""#)
             expect(try await explain("first"), "Which branch?", "gaia session answer ada")
             expect(try await explain("third"), "all that can take it are busy")
-            try await pull.fleet.place.withPool { try await $0.script("update gaia.offer set alone = true") }
+            try await pull.fleet.place.withPool { try await $0.script("update gaia.ready_task set priority = 2000") }
             expect(try await explain("third"), "a worker that has no other jobs")
         }
     }
@@ -53,29 +53,28 @@ struct SessionToolTests {
     func alarms() async throws {
         try await PullFleet.use { pull in
             let ada = try await pull.register("ada")
-            try await offer(pull, "first", #""priority": 1"#)
+            try await offer(pull, "first", #""lesson": "l""#)
             _ = try await ada.claim()
-            try await offer(pull, "second", #""priority": 1"#)
+            try await offer(pull, "second", #""lesson": "l""#)
             try await eventually("a leader") { try await pull.store.leader()?.leads == true }
             let status = try JSONValue(Array(try await pull.gaia("status", "--json").utf8))
             #expect(status["alarms"] == .array([]))
-            for name in ["offered", "running", "workers"] { #expect(status["pull"]?["session"]?[name]?.int == 1) }
+            for name in ["waiting", "running", "workers"] { #expect(status["backlogs"]?["session"]?[name]?.int == 1) }
             expect(try await pull.gaia("top", "--once"), "workers 1  slots 1/1", "no problems")
 
             try await offer(pull, "third", #""capabilities": ["gpu"]"#)
             try await pull.fleet.place.withPool {
-                try await $0.script("update gaia.offer set since = now() - interval '1 hour'")
+                try await $0.script("update gaia.ready_task set since = now() - interval '1 hour'")
             }
             try await ada.send("renew", #", "question": "Which branch?""#)
             #expect(try await pull.store.fleetState().workers == 1)
-            let state = try await pull.store.pullState()
-            #expect(state.workers == 1 && state.offers == 2 && state.stuckSeconds >= 3_600)
+            #expect(try await pull.store.stuckTasks().map { $0.oldest >= .seconds(3_600) } == [true])
 
             _ = try await pull.web.servers[0].process.stop(grace: testTimeout)
             try await pull.enqueue("unseen")
             try await eventually("the job in its queue") { try await pull.fleet.place.ready(in: "gaia.jobs.demo") == 1 }
             expect(
-                try await pull.gaia("status", "--check", status: 1), "Nobody can take 1 job of session",
+                try await pull.gaia("status", "--check", status: 1), "1 task has waited",
                 "the capabilities gpu", "ada waits for a person", "gaia.jobs.demo has 1 job, but no gaia web")
             expect(try await pull.gaia("doctor", status: 1), "offers-stuck", "session-waiting", "web-absent")
             expect(try await pull.gaia("job", "explain", "demo/unseen"), "start gaia web")

@@ -135,6 +135,8 @@ struct CompareBench: Benchmark {
         }
         if let failed = try await outcome.failures.first { throw failure("a job has failed: \(failed)") }
         try await lab.fleet.stop()
+        // The next turn reads the address of its gaia web from this log.
+        try FileManager.default.removeItem(atPath: lab.fleet.logFile(of: "web"))
     }
 
     private struct PeerOutput: Decodable {
