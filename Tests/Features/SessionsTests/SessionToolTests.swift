@@ -59,7 +59,8 @@ struct SessionToolTests {
             try await eventually("a leader") { try await pull.store.leader()?.leads == true }
             let status = try JSONValue(Array(try await pull.gaia("status", "--json").utf8))
             #expect(status["alarms"] == .array([]))
-            for name in ["waiting", "running", "workers"] { #expect(status["backlogs"]?["session"]?[name]?.int == 1) }
+            let backlog = try await pull.store.backlogs()["session"]
+            #expect(backlog?.waiting == 1 && backlog?.running == 1 && backlog?.workers == 1)
             expect(try await pull.gaia("top", "--once"), "workers 1  slots 1/1", "no problems")
 
             try await offer(pull, "third", #""capabilities": ["gpu"]"#)

@@ -3,6 +3,9 @@
 create or replace function gaia.store_session() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
+    if gaia.zone_time(now(), coalesce(new.profile ->> 'zone', 'UTC')) is null then
+        raise exception 'there is no time zone ''%''; use a name such as Europe/Berlin', new.profile ->> 'zone' using errcode = 'GA006';
+    end if;
     delete from gaia.preference where worker = new.worker;
     insert into gaia.session values (new.worker, gaia.texts_of(new.profile -> 'capabilities'))
     on conflict (worker) do update set capabilities = excluded.capabilities;
