@@ -236,9 +236,7 @@ struct PullChoiceTests {
                     _ = try await pull.store.extend([(claim, 0.5, "half")], by: me)
                     _ = try await pull.store.renew(me, lease: noTimeLimit)
                     _ = try await pull.store.sessions()
-                    _ = try await pull.store.rescueClaims(term: pull.term)
-                    _ = try await pull.store.returnOffers(term: pull.term, atMost: 10)
-                    try await pull.store.tidyClaims(term: pull.term)
+                    try await pull.sweep()
                     #expect(try await pull.settle(claim, by: me) == .succeeded)
                     try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
                     return try await total() - before

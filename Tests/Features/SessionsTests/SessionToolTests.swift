@@ -59,7 +59,7 @@ struct SessionToolTests {
             try await eventually("a leader") { try await pull.store.leader()?.leads == true }
             let status = try JSONValue(Array(try await pull.gaia("status", "--json").utf8))
             #expect(status["alarms"] == .array([]))
-            let backlog = try await pull.store.backlogs()["session"]
+            let backlog = try await pull.store.backlogs().first { $0.subsystem.name == "session" }
             #expect(backlog?.waiting == 1 && backlog?.running == 1 && backlog?.workers == 1)
             expect(try await pull.gaia("top", "--once"), "workers 1  slots 1/1", "no problems")
 

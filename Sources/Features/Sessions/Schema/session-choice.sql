@@ -7,17 +7,11 @@ from gaia.live_pull_worker w
 cross join lateral (select capabilities from gaia.session where worker = w.id offset 0) s
 where 'session' = any (w.subsystems);
 
--- Sessions that can take another task now. A job that is completed, but not settled yet, needs no slot.
+-- Sessions that can take another task now.
 create or replace view gaia.free_session as
 select w.id, w.epoch, w.capabilities, c.jobs
 from gaia.live_session w
-cross join lateral (
-    select count(*) as jobs, max(b.priority) as priority
-    from gaia.backlog b
-    where b.worker = w.id and b.epoch = w.epoch and (
-        select j.state = 'running' or j.finished_at is null and coalesce(j.claimed_at < b.taken_at, true)
-        from gaia.job j where j.subsystem = b.subsystem and j.key = b.key)
-) c
+cross join lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = w.id and epoch = w.epoch) c
 where w.status = 'ready' and c.jobs < w.slots and c.priority is distinct from 2000;
 
 -- The preferences that apply at this time of day.
@@ -209,9 +203,14 @@ begin
             continue;
         end if;
         perform gaia.take('session', array[chosen], array[the_worker], array[the_epoch], array[the_request]);
+        if stored.is_late then
+            -- The claim ends it, unless another transaction has locked the job.
+            perform gaia.claim_taken('session', array[chosen]);
+            perform gaia.settle('session', array[chosen], array[taken_at], false, '1 second')
+            from gaia.backlog where key = chosen and subsystem = 'session';
+            continue;
+        end if;
         keys := keys || chosen;
-        -- The claim ends a late task, so the session does not get it.
-        continue when stored.is_late;
         wanted := wanted - 1;
         if has_limits then
             perform gaia.spend_limits('session', array[chosen]);
