@@ -14,7 +14,8 @@ package struct SessionsFeature: PullSubsystemFeature {
     package let commandGroup = "Tutoring"
     package let requires = ["pull-workers"]
     package let schema: Schema? = Schema(
-        name: "sessions", tables: EmbeddedText.session_tables_sql, functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql])
+        name: "sessions", tables: EmbeddedText.session_tables_sql,
+        functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql])
     package let jobTypes = [SessionTask.definition]
     package let pullType = SessionTask.pullType
     package let commands: [any ParsableCommand.Type] = [SessionCommand.self, LessonCommand.self, MCPCommand.self]

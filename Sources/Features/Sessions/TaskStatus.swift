@@ -43,7 +43,8 @@ final class TaskDuty: Duty {
     func round(term _: Int64) async throws -> Duration {
         let oldest = try await store.stuckTasks().map(\.oldest).max() ?? .zero
         record.measured(
-            by: name, [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
+            by: name,
+            [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
         return .seconds(10)
     }
 }
@@ -69,7 +70,9 @@ struct TaskStatus: StatusPart {
 
     func explain(_ job: JobIdentity, _: JobDiagnostics, _ store: FleetStore) async throws -> Verdict? {
         guard job.subsystem == SessionTask.type.subsystem,
-            let row = try await store.pool.execute(SQL.taskExplain, [.text(job.key), .int64(affinityWait.milliseconds)]).first
+            let row = try await store.pool.execute(
+                SQL.taskExplain, [.text(job.key), .int64(affinityWait.milliseconds)]
+            ).first
         else { return nil }
         func text(_ column: String) throws -> String? { try row.get(column) }
         if let reason = try text("stuck") {
@@ -83,7 +86,10 @@ struct TaskStatus: StatusPart {
             return ("needs-idle-worker", "Two workers died with it, so it waits for a worker that has no other jobs.")
         }
         if let lesson = try text("reserved_for") {
-            return ("reserved", "It is reserved for sessions that prefer the lesson \(lesson), until pull.affinity_wait_ms has passed.")
+            return (
+                "reserved",
+                "It is reserved for sessions that prefer the lesson \(lesson), until pull.affinity_wait_ms has passed."
+            )
         }
         return free == 0
             ? ("offered", "It waits for a session, but all that can take it are busy.")

@@ -151,7 +151,9 @@ struct PullChoiceTests {
 
     @Test(
         "Limits apply to tasks, and a subject at its limit holds up no other",
-        arguments: [("subject.session.*", ["a1", "b1"]), ("subsystem.session", ["a1"]), ("type.session.task.v1", ["a1"])])
+        arguments: [
+            ("subject.session.*", ["a1", "b1"]), ("subsystem.session", ["a1"]), ("type.session.task.v1", ["a1"]),
+        ])
     func limits(_ name: String, _ expected: [String]) async throws {
         try await PullLedger.with { pull in
             try await pull.store.setLimit(name, rate: nil, concurrency: 1)

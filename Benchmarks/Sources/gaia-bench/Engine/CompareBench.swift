@@ -1,5 +1,5 @@
-import ArgumentParser
 import AMQPClient
+import ArgumentParser
 import FleetBroker
 import FleetHost
 import FleetLab
@@ -146,7 +146,9 @@ struct CompareBench: Benchmark {
 
     /// - Returns: whether the peer was measured.
     @discardableResult
-    private func measure(_ peer: Peer, isTuned: Bool, _ lab: Lab, variables: [String: String] = [:]) async throws -> Bool {
+    private func measure(_ peer: Peer, isTuned: Bool, _ lab: Lab, variables: [String: String] = [:]) async throws
+        -> Bool
+    {
         let (name, environment) = (isTuned ? "\(peer.rawValue), tuned" : peer.rawValue, lab.stack.environment)
         let arguments: [String] = [
             "\(scripts)/peers.py", peer.rawValue, "--jobs", "\(jobs)", "--processes", "\(workers)",
