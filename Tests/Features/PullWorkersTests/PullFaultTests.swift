@@ -4,15 +4,16 @@ import FleetStatus
 import FleetStore
 import FleetTestKit
 import PullWorkersFeature
+import SessionsFeature
 import Testing
 
 @Suite("The doctor's faults of pull workers", .timeLimit(.minutes(30)))
 struct PullFaultTests {
     @Test("Each fault has its own cause, and a healthy fleet has none")
     func faults() async throws {
-        let declared = PullWorkersFeature().faults
+        let declared = SessionsFeature().faults + PullWorkersFeature().faults
         #expect(declared == [.offersStuck, .sessionWaiting], "add the cause of a new fault below")
-        let parts = try Features([PullWorkersFeature()]).load([:]).statusParts()
+        let parts = try Features([PullWorkersFeature(), SessionsFeature()]).load([:]).statusParts()
         try await PullLedger.with { pull in
             func found() async throws -> [Fault] {
                 let snapshot = try await LedgerSnapshot(reading: pull.store, parts)
