@@ -54,7 +54,8 @@ package struct SessionTask: JobParameters, Equatable {
         struct Ignored: Decodable { init(from decoder: any Decoder) {} }
         for name in try [String: Ignored](from: decoder).keys.sorted() where CodingKeys(rawValue: name) == nil {
             if name == "priority" {
-                throw InvalidParameters("'priority' is an option of the job; give it beside the payload, or with --priority")
+                throw InvalidParameters(
+                    "'priority' is an option of the job; give it beside the payload, or with --priority")
             }
             let known = CodingKeys.allCases.map(\.rawValue).joined(separator: ", ")
             throw InvalidParameters("'\(name.prefix(100))' is not a member of a task; allowed are \(known)")

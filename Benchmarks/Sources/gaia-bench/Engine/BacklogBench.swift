@@ -55,7 +55,8 @@ struct BacklogBench: Benchmark {
         let few = ["GAIA_WORKER_SLOTS_GAIA": "\(Self.slots)"]
         for part in only {
             for mode in part == .limit ? [SubsystemMode.fifo, .fair] : [.fair] {
-                try await Lab.run(report, settings: [.modes, .spread, .group].contains(part) ? Lab.manySlots : few) { lab in
+                try await Lab.run(report, settings: [.modes, .spread, .group].contains(part) ? Lab.manySlots : few) {
+                    lab in
                     _ = try await lab.store.setMode(mode, of: Self.subsystem)
                     switch part {
                     case .modes: try await measureModes(lab)
@@ -143,7 +144,8 @@ struct BacklogBench: Benchmark {
     private func measureLimit(_ lab: Lab, _ mode: SubsystemMode) async throws {
         try await lab.store.setLimit("api", rate: 50)
         try await lab.start(workers: Self.workers)
-        try await lab.publish(Load(count: waiting, keys: "a-", kinds: [JobKind(NoopParameters.type, #"{"limit": "api"}"#)]))
+        try await lab.publish(
+            Load(count: waiting, keys: "a-", kinds: [JobKind(NoopParameters.type, #"{"limit": "api"}"#)]))
         let times = try await probe(lab, subject: nil)
         let name = "no limit, behind \(Terminal.grouped(waiting)) limited jobs, \(mode.rawValue)"
         // Only the first one can be behind jobs that have not found their limit yet.
@@ -213,6 +215,8 @@ struct BacklogBench: Benchmark {
 
     /// The first column of a query.
     private func numbers(_ lab: Lab, _ sql: String) async throws -> [Double] {
-        try await lab.store.pool.execute(PostgresStatement(name: "bench-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
+        try await lab.store.pool.execute(PostgresStatement(name: "bench-\(sql.hashValue)", sql: sql)).map {
+            try $0.get(0)
+        }
     }
 }
