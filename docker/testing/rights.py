@@ -71,7 +71,7 @@ def check_database(system: System, service: str) -> None:
         ("worker", "create table gaia.mine (x int)", "verify-full"),
         ("worker", "drop table gaia.job", "verify-full"),
         ("worker", "create table public.mine (x int)", "verify-full"),
-        ("web", "drop table gaia.offer cascade", "verify-full"),
+        ("web", "drop table gaia.backlog cascade", "verify-full"),
         ("monitor", "delete from gaia.job", "verify-full"),
         ("worker", "select 1", "disable"),
     ]

@@ -2,6 +2,7 @@
 # A pull worker for the subsystem demo. It needs curl, jq, GAIA_URL and GAIA_TOKEN; see docs/pull-workers.md.
 set -euo pipefail
 url=${GAIA_URL:?}/v1/workers token=${GAIA_TOKEN:?}
+types='[{"name": "demo.greet.v1"}]' # It gets no other jobs.
 
 # Your code: reads a job, prints JSON. Nothing interrupts it. A long job must send progress, and stop if the response says so.
 handle() { jq '{greeting: "Hello, \(.payload.name)!"}'; }
@@ -12,7 +13,7 @@ post() { # PATH BODY. Repeats a request until it is answered. A lost lease or jo
     if [[ $reply == *2?? || ($1 && $reply == *40[49]) ]]; then echo "${reply%???}"; else echo "${reply%???}" >&2; return 1; fi
 }
 send() { post "/$(jq .worker <<<"$me")/$1" "$(jq '{epoch} + input' <<<"$me ${2:-null}")"; } # VERB [MEMBERS]
-register() { post "" "{\"name\": \"shell-$HOSTNAME-$$\", \"host\": \"$HOSTNAME\", \"subsystems\": [\"demo\"], \"previous\": $1}"; }
+register() { post "" "{\"name\": \"shell-$HOSTNAME-$$\", \"host\": \"$HOSTNAME\", \"types\": $types, \"previous\": $1}"; }
 # Renews the lease until its input closes, so it cannot outlive this script. After a timeout, the status of read is above 128.
 heartbeats() { while read -rt "$(jq '.heartbeat_ms / 1000' <<<"$me")" || (($? > 128)); do send renew >/dev/null; done; }
 

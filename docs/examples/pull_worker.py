@@ -20,7 +20,9 @@ def post(path, **body):  # Repeats a request until it is answered. Returns {} if
 def send(verb, **body):
     return post(f"/{me['worker']}/{verb}", epoch=me["epoch"], **body)
 
-profile = {"name": f"python-{uuid.uuid4().hex[:8]}", "host": socket.gethostname(), "subsystems": ["demo"]}
+schema = {"type": "object", "required": ["name"], "properties": {"name": {"type": "string"}}}
+types = [{"name": "demo.greet.v1", "summary": "Greets a person.", "schema": schema}]  # It gets no other jobs.
+profile = {"name": f"python-{uuid.uuid4().hex[:8]}", "host": socket.gethostname(), "types": types}
 me, threads = post("", **profile), concurrent.futures.ThreadPoolExecutor()
 while (status := send("renew").get("status")) != "draining":
     if not status:  # The lease has ended.

@@ -73,16 +73,16 @@ struct StoredResultTests {
         }
     }
 
-    @Test("A cancelled job of a paused pull subsystem is answered, and its offer is deleted")
+    @Test("A cancelled job of a paused pull subsystem is answered, and leaves the backlog")
     func pulled() async throws {
         try await PullFleet.use { pull in
             _ = try await pull.store.pause("demo", reason: "")
             try await pull.enqueue("k")
-            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            try await eventually("the job to wait") { try await pull.web.count("backlog") == 1 }
             _ = try await pull.web.delete("/v1/jobs/demo/k")
             #expect(try await pull.fleet.mailbox.reply("k").outcome == "cancelled")
             try await eventually("no rows to be left") {
-                try await pull.web.count("offer") + pull.web.count("scheduled_job") == 0
+                try await pull.web.count("backlog") + pull.web.count("scheduled_job") == 0
             }
         }
     }

@@ -109,7 +109,7 @@ struct OpenTransactionTests {
             }
             _ = try await store.retain(pages: 0..<100, Retention(), term: term)
             _ = try await store.retainRest(Retention(), term: term)
-            _ = try await store.rescueClaims(term: term)
+            _ = try await store.timedClaims(term: term)
             _ = try await store.cancelWaiting(term: term, atMost: 1)
             _ = try await store.published(store.dueResults(atMost: 1, term: term).map { ($0, nil) }, term: term)
             try await store.staged(store.normalise(store.due(atMost: 1), term: term), term: term)

@@ -103,15 +103,15 @@ struct PullClaimTests {
         }
     }
 
-    @Test("Jobs that reached nobody are offered again, but not if a repeat of the request has them")
+    @Test("Jobs that reached nobody wait again, but not if a repeat of the request has them")
     func withdrawn() async throws {
         try await PullLedger.with { pull in
             let (me, other) = (try await pull.session("a"), try await pull.session("b"))
             var request = PullRequest(me, id: "r", jobsMax: 1)
-            request.poll = try await pull.store.claim(request, affinityWait: .zero).poll
+            request.poll = try await pull.store.claim(request, choices: []).poll
             try await pull.offer("k")
             for _ in 1...2 { #expect(try await pull.claim(me, request: "r").count == 1) }
-            #expect(try await refusal { try await pull.store.claim(request, affinityWait: .zero) } == .superseded)
+            #expect(try await refusal { try await pull.store.claim(request, choices: []) } == .superseded)
             try await pull.store.withdraw(request)
             #expect(try await pull.keys(other) == [])
             try await pull.store.withdraw(request)
@@ -209,7 +209,9 @@ struct PullClaimTests {
                 try await pull.expireLease(of: dead)
                 #expect(try await pull.keys(other) == ["free-1", "free-2"])
             }
-            #expect(try await pull.store.rescueClaims(term: pull.term) == 1)
+            #expect(try await pull.sweep() == 1)
+            // The claim has found one of them locked, and left it alone for a moment.
+            try await pull.ledger.pool.script("update gaia.backlog set not_before = now() where state = 'away'")
             #expect(try await pull.keys(other) == ["locked-1", "locked-2"])
         }
     }

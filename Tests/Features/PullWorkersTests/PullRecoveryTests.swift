@@ -17,9 +17,7 @@ struct PullRecoveryTests {
         try await PullLedger.with { pull in
             var job = try Job(SessionTask(title: "t"), key: "k")
             job.deadline = .seconds(3_600)
-            _ = try await pull.store.offer(
-                [ClaimRequest(job: job, payload: try RawJSON(job.payload).text, attemptsMax: 1)], by: pull.intake,
-                types: [SessionTask.pullType])
+            try await pull.offer(job)
             #expect(try await pull.record("k").deadlineAt == nil)
             let gone = try await pull.session("gone")
             #expect(try await pull.claim(gone, request: "r").count == 1)
@@ -33,11 +31,11 @@ struct PullRecoveryTests {
     @Test("Jobs that wait for a pull worker or run on one need no message")
     func messages() async throws {
         try await PullLedger.with { pull in
-            for key in ["running", "waiting", "without-offer"] { try await pull.offer(key) }
+            for key in ["running", "waiting", "without-row"] { try await pull.offer(key) }
             _ = try await pull.claim(pull.session("me"), atMost: 1)
             try await pull.ledger.pool.script(
                 """
-                delete from gaia.offer where key = 'without-offer';
+                delete from gaia.backlog where key = 'without-row';
                 update gaia.job set message_seen_at = now() - interval '1 hour';
                 insert into gaia.queue (subsystem, urgent, checked_until) values ('session', false, now());
                 """)
@@ -45,7 +43,7 @@ struct PullRecoveryTests {
             _ = try await pull.store.compare(pages: 0..<1_000, wait: .zero, into: &findings)
             let due: [String] = try await pull.value(
                 "select array(select key from gaia.scheduled_job where due_at <= now())")
-            #expect(due == ["without-offer"])
+            #expect(due == ["without-row"])
         }
     }
 
@@ -109,7 +107,8 @@ struct PullRecoveryTests {
             try await pull.offer("task")
             _ = try await pull.claim(pull.session("me")).head()
             func claimsAtRegistration() async throws -> Int {
-                let profile = PullProfile(name: "me", host: "here", subsystems: ["session"])
+                var profile = PullProfile(name: "me", host: "here", subsystems: ["session"])
+                profile.continues = true
                 return try await store.register(profile, with: pull.token, lease: noTimeLimit).jobs.count
             }
             #expect(try await claimsAtRegistration() == 1)

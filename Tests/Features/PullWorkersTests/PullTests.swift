@@ -41,7 +41,7 @@ struct PullTests {
             _ = try await pull.fleet.mailbox.wait(for: "four results") { Set($0.results.map(\.id)).count == 4 }
             try await pull.enqueue("amqp") { $0.correlationID = "conflict" }
             #expect(try await pull.fleet.mailbox.reply("conflict").outcome == "rejected")
-            #expect(try await pull.web.count("offer") + pull.web.count("pull_claim") == 0)
+            #expect(try await pull.web.count("backlog") + pull.web.count("pull_receipt") == 0)
         }
     }
 
@@ -101,7 +101,7 @@ struct PullTests {
         }
     }
 
-    @Test("If a client disconnects while its claim is written, the job is offered again at once")
+    @Test("If a client disconnects while its claim is written, the job waits again at once")
     func disconnected() async throws {
         try await withRisingLimit(from: .seconds(1), until: "the server to notice the disconnect") { delay in
             try await disconnect(duringClaimOf: delay)
@@ -114,7 +114,7 @@ struct PullTests {
         try await PullFleet.use { pull in
             let (gone, other) = (try await pull.register("gone"), try await pull.register("other"))
             try await pull.enqueue("k")
-            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            try await eventually("the job to wait") { try await pull.web.count("backlog where state = 'ready'") == 1 }
             let body = #"{"epoch": 1, "request": "r"}"#
             let head =
                 "POST /v1/workers/\(gone.id)/claim?wait=60 HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer \(pull.secret)\r\n"
@@ -125,7 +125,7 @@ struct PullTests {
                     """
                     create function slow() returns trigger language plpgsql
                     as 'begin perform pg_sleep(\(delay.components.seconds)); return new; end';
-                    create trigger slow before insert on gaia.pull_claim for each row execute function slow();
+                    create trigger slow before update on gaia.backlog for each row when (new.state = 'taken') execute function slow();
                     """)
             }
             let answer = try await RawHTTP.exchange(Array(request.utf8), port: pull.web.port, keepsOpen: false)
@@ -146,7 +146,9 @@ struct PullTests {
             let task = try await first.claim()
             #expect(task["max_attempts"]?.int == 3)
             for _ in 1...2 { try await first.send("progress", job: task, #", "note": "the lexer is done""#) }
-            try await change("update gaia.pull_claim set limit_ms = 1")
+            try await change("update gaia.pull_subsystem set claim_limit_ms = 1")
+            try await eventually("the claim to expire") { try await pull.web.count("pull_claim") == 0 }
+            try await change("update gaia.pull_subsystem set claim_limit_ms = 600000")
             let again = try await second.claim()
             #expect(again["notes"]?.text() == #"[{"note":"the lexer is done","session":"first"}]"#)
             #expect(try await first.send("complete", job: task).json["code"]?.string == "stale_token")
@@ -163,10 +165,10 @@ struct PullTests {
     func claimWatch() {
         var watch = ClaimWatch()
         let start = ContinuousClock.now
-        func check(at second: Int, extensions: Int64) -> [String] {
+        func check(at second: Int, reports: Int64) -> [String] {
             let claim = TimedClaim(
                 id: ClaimID(JobIdentity(subsystem: "s", key: "k"), token: 1), owner: WorkerEpoch(worker: 1, epoch: 1),
-                extensions: extensions, limit: .seconds(4), deadline: .seconds(100))
+                reportedAt: "\(reports)", limit: .seconds(4), deadline: .seconds(100))
             return watch.expired([claim], at: start + .seconds(second)).map(\.1.code)
         }
         let steps: [(Int, Int64)] = [(0, 0), (2, 0), (4, 1), (90, 1), (91, 1), (92, 1), (100, 2)]
@@ -181,7 +183,7 @@ struct PullTests {
             let worker = try await pull.register("w")
             for key in ["pulled", "offered"] { try await pull.enqueue(key, payload: #"{"text": "a"}"#) }
             let job = try await worker.claim()
-            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            try await eventually("the job to wait") { try await pull.web.count("backlog where state = 'ready'") == 1 }
             let swift = WorkerRegistration(name: "s", host: "h", processID: 1, subsystems: ["demo"], slots: 1)
             await #expect(throws: RegistrationRefused.self) { try await pull.store.register(swift, lease: .seconds(9)) }
 
@@ -215,6 +217,14 @@ struct PullTests {
                 ("", #"{"name": "x", "host": "h", "zone": "Mars"}"#, 422, "no time zone"),
                 ("", #"{"name": "x\u0000", "host": "h"}"#, 422, "control characters"),
                 ("", #"{"name": "x", "host": "h", "lessons": "l"}"#, 422, "'lessons' is not a member"),
+                ("", #"{"name": "x", "host": "h", "types": [{"name": "demo"}]}"#, 422, "'types'"),
+                ("", #"{"name": "x", "host": "h", "types": [{"name": "api.a.v1"}]}"#, 403, "work:api"),
+                ("", #"{"name": "x", "host": "h", "types": [{"name": "session.a.v1"}]}"#, 422, "without 'types'"),
+                ("", #"{"name": "x", "host": "h", "types": [{"name": "demo.a.v1", "schema": 1}]}"#, 422, "JSON Schema"),
+                ("", #"{"name": "x", "host": "h", "subsystems": ["demo"], "types": []}"#, 422, "at least one"),
+                ("", #"{"name": "x", "host": "h", "continues": 1}"#, 422, "true or false"),
+                ("\(me)/complete?wait=1", job + "}]}", 400, "'claim'"),
+                ("\(me)/complete", job + #"}], "claim": {}}"#, 422, "'request' is missing"),
                 ("/999/renew", #"{"epoch": 1}"#, 404, "register"),
                 ("\(me)/renew", #"{"epoch": 2}"#, 409, "register again"),
                 ("\(me)/renew", "{", 400, ""), ("\(me)/finish", "{}", 404, "complete"),
@@ -247,7 +257,7 @@ struct PullTests {
         try await PullFleet.use { pull in
             let cases = [
                 (#""path": ["a"]"#, "'path' is not a member"), (#""paths": ["a/../b"]"#, "name a file or directory"),
-                (#""paths": ["src/*.swift"]"#, "name a file or directory"), (#""priority": 101"#, "from -100 to 100"),
+                (#""paths": ["src/*.swift"]"#, "name a file or directory"),
                 (#""paths": ["\#(String(repeating: "a/", count: 21))"]"#, "more than 20 parts"),
                 (#""lesson": "\u0000""#, "control characters"),
             ]
@@ -311,7 +321,7 @@ struct PullTests {
             let session = try await pull.register("ada", #", "lesson": "l", "slots": 2"#)
             try await pull.gaia("lesson", "set", "l", "--title", "Parsers")
             for key in ["a", "b", "c"] { try await pull.enqueue(SessionTask(title: "Task", lesson: "l"), key: key) }
-            try await eventually("the offers") { try await pull.web.count("offer") == 3 }
+            try await eventually("the tasks to wait") { try await pull.web.count("backlog where state = 'ready'") == 3 }
             try await session.send("complete", job: session.claim())
             let task = try await session.claim()
             for (members, status) in [

@@ -9,7 +9,7 @@ import WebTestKit
 
 @Suite("Pull workers without the feature sessions", .timeLimit(.minutes(30)))
 struct WithoutSessionsTests {
-    @Test("There is no subsystem session, and a job of another subsystem is offered, claimed and completed")
+    @Test("There is no subsystem session, and a job of another subsystem is stored, claimed and completed")
     func job() async throws {
         try await Ledger.with(migrated: false) { ledger in
             let store = ledger.store
@@ -24,7 +24,7 @@ struct WithoutSessionsTests {
             let pull = PullLedger(
                 ledger: ledger, intake: intake, term: try await store.beginTerm(name: "d"), token: token)
 
-            #expect(try await store.offer([Ledger.request("k")], by: intake, types: []).map(\.word) == ["parked"])
+            try await pull.offer(["k"])
             let worker = try await pull.session("w") { $0.subsystems = ["test"] }
             #expect(try await pull.settle(pull.claim(worker).head(), by: worker) == .succeeded)
         }
@@ -35,7 +35,7 @@ struct WithoutSessionsTests {
         try await PullFleet.use(settings: ["GAIA_FEATURES_OFF": "sessions"]) { pull in
             #expect(try await pull.store.pullSubsystems().map(\.name) == ["demo", "session"])
             try await pull.enqueue("k")
-            try await eventually("the offer") { try await pull.web.count("offer") == 1 }
+            try await eventually("the job to wait") { try await pull.web.count("backlog") == 1 }
             #expect(try await pull.web.count("worker where 'session' = any (subsystems)") == 0)
         }
     }

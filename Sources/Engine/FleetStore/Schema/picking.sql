@@ -22,9 +22,10 @@ begin
 end $$;
 
 create or replace function gaia.ms_until(moment timestamptz) returns bigint
-language sql as $$
-    select case when moment < 'infinity' then greatest(0, ceil(date_part('epoch', moment - clock_timestamp()) * 1000))::bigint end
-$$;
+language plpgsql as $$
+begin
+    return case when moment < 'infinity' then greatest(0, ceil(date_part('epoch', moment - clock_timestamp()) * 1000))::bigint end;
+end $$;
 
 -- Locks the backlog of a subsystem, and makes the jobs ready whose time has come.
 create or replace function gaia.wake_backlog(the_subsystem text) returns gaia.backlog_clock

@@ -48,8 +48,8 @@ where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
     is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
 
 -- name: pullTypesCheck
--- $1 subsystems, $2 the most types of each
-select gaia.check_pull_types($1, $2)::text;
+-- $1 subsystems, $2 the most types of each, $3 the types that ask to be repeatable
+select gaia.check_pull_types($1, $2, $3)::text;
 
 -- name: pullRenew
 -- Renews the lease of a pull worker, and stores what it says about itself. Null changes nothing.

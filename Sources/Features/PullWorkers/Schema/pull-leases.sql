@@ -225,12 +225,19 @@ begin
     return me;
 end $$;
 
--- Refuses more types than a subsystem can have. It runs after the types of a registration were stored.
-create or replace function gaia.check_pull_types(subsystems text[], types_max integer) returns void
+-- Refuses more types than a subsystem can have, and a type that asks to be `repeatable` against the rule of its subsystem. It runs after
+-- the types of a registration were stored.
+create or replace function gaia.check_pull_types(subsystems text[], types_max integer, repeatable text[]) returns void
 language plpgsql as $$
 declare
     crowded text;
+    refused text;
 begin
+    select t.name into refused from gaia.job_type t where t.name = any (check_pull_types.repeatable) and not t.repeatable;
+    if found then
+        raise exception '% cannot be repeatable, because its subsystem is not; to change that: gaia subsystem set % --repeatable',
+            refused, split_part(refused, '.', 1) using errcode = 'GA006';
+    end if;
     select s into crowded from unnest(subsystems) s where (select count(*) from gaia.job_type where starts_with(name, s || '.')) > types_max;
     if found then
         raise exception 'the subsystem % can have at most % types; remove old ones with: gaia types remove TYPE', crowded, types_max

@@ -63,4 +63,7 @@ def filter_failure(context, failure, case, response):
     control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be", "a subject can have"
     if response.status_code in (400, 422) and any(map(response.text.count, control_rules)):
         return False
+    # The types of a registration must fit its subsystems.
+    if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
+        return False
     return not (is_memory_rule or is_after_rule or is_twice or is_wait or is_rejected or is_unknown)
