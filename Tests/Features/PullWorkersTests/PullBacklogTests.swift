@@ -8,7 +8,9 @@ import Testing
 
 @Suite("Pull workers on the backlog", .timeLimit(.minutes(30)))
 struct PullBacklogTests {
-    private func withSubsystem(isRepeatable: Bool = true, _ body: @Sendable (PullLedger) async throws -> Void) async throws {
+    private func withSubsystem(isRepeatable: Bool = true, _ body: @Sendable (PullLedger) async throws -> Void)
+        async throws
+    {
         try await PullLedger.with { pull in
             try await pull.store.serveByPull("test", attemptsMax: 4, isRepeatable: isRepeatable)
             try await body(pull)
@@ -146,7 +148,8 @@ struct PullBacklogTests {
             let token = PullCredential(principal: "token:all:0", scopes: ["*"])
             var profile = PullProfile(name: "w", host: "here", subsystems: ["other", "test"])
             profile.slots = 100
-            let worker = PullCaller(token, owner: try await pull.store.register(profile, with: token, lease: noTimeLimit).owner)
+            let worker = PullCaller(
+                token, owner: try await pull.store.register(profile, with: token, lease: noTimeLimit).owner)
             #expect(try await Set(pull.keys(worker, atMost: 1) + pull.keys(worker, atMost: 1)) == ["a", "x"])
             #expect(try await pull.keys(worker, atMost: 3).count == 3)
         }
@@ -157,7 +160,8 @@ struct PullBacklogTests {
         try await withSubsystem { pull in
             try await pull.offer(["a", "b", "c"])
             let (first, second) = (try await pull.worker("first"), try await pull.worker("second"))
-            let thief = PullCaller(PullCredential(principal: "token:t:1", scopes: ["*"]), owner: try await pull.worker("third").owner)
+            let thief = PullCaller(
+                PullCredential(principal: "token:t:1", scopes: ["*"]), owner: try await pull.worker("third").owner)
             let callers = [first, thief, second, first]
             let answers = try await pull.store.claim(together: callers.map { PullRequest($0, id: "r", jobsMax: 1) })
             #expect(answers.map { $0?.jobs.count } == [1, nil, 1, nil])
@@ -166,7 +170,8 @@ struct PullBacklogTests {
             let failed = Outcome.failed(JobFailure(.permanent, code: "c", message: "m"))
             let done = PullReport(.complete, [PulledOutcome(claims[0], .succeeded(output: "1"))], by: first)
             let reports = [thief, second].map { PullReport(.fail, [PulledOutcome(claims[1], failed)], by: $0) }
-            let receipts = try await pull.store.complete(together: [done] + reports + [done], retryAgeMax: RetryPolicy.ageDefault)
+            let receipts = try await pull.store.complete(
+                together: [done] + reports + [done], retryAgeMax: RetryPolicy.ageDefault)
             #expect(receipts.map { $0?.first?.state } == [.succeeded, nil, .discarded, nil])
             #expect(try await pull.value("select worker from gaia.discarded_job") == "second")
         }

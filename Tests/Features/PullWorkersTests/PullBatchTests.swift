@@ -62,7 +62,8 @@ struct PullBatchTests {
                     let worker = try await pull.register("w\(number)", #", "subsystems": ["demo"], "slots": 8"#)
                     var (keys, jobs): ([String], [JSONValue]) = ([], [])
                     repeat {
-                        let answer = try await worker.send("complete", completing(jobs, request: "r\(keys.count)", atMost: number))
+                        let answer = try await worker.send(
+                            "complete", completing(jobs, request: "r\(keys.count)", atMost: number))
                         #expect(answer.status == 200, "\(answer)")
                         jobs = answer.json["claim"]?["jobs"]?.array ?? []
                         keys += jobs.compactMap { $0["key"]?.string }
@@ -74,6 +75,17 @@ struct PullBatchTests {
         }
     }
 
+    @Test("Metrics count an attempt under the type of its job")
+    func metrics() async throws {
+        try await PullFleet.use(settings: AdminClient.listening) { pull in
+            let worker = try await pull.register("w")
+            try await pull.enqueue("k")
+            try await worker.send("complete", job: worker.claim())
+            let metrics = try await AdminClient(of: pull.web.servers[0].process).get("/metrics").text
+            #expect(metrics.contains(#"gaia_jobs_total{outcome="succeeded",subsystem="demo",type="demo.greet.v1"} 1"#))
+        }
+    }
+
     @Test("The schema of a registered type checks payloads at the entrance")
     func schemas() async throws {
         try await PullFleet.use { pull in
@@ -81,8 +93,10 @@ struct PullBatchTests {
             _ = try await pull.register("w", #", "types": [{"name": "demo.greet.v1", "schema": \#(schema)}]"#)
             #expect(try await pull.gaia("types").contains("demo.greet.v1"))
             try await eventually("gaia web to know the schema") {
-                try await pull.web.post(#"{"type": "demo.greet.v1", "key": "k\#(UInt64.random(in: 0 ... .max))", "payload": {}}"#)
-                    .isProblem(422, "'name' is missing")
+                try await pull.web.post(
+                    #"{"type": "demo.greet.v1", "key": "k\#(UInt64.random(in: 0 ... .max))", "payload": {}}"#
+                )
+                .isProblem(422, "'name' is missing")
             }
         }
     }

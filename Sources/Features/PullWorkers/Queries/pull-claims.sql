@@ -24,7 +24,8 @@ select coalesce((
         'claim_limit_ms', coalesce(s.claim_limits -> c.subsystem, '600000'),
         'deadline_ms', (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8, 'subject', c.subject, 'group', c.group_name,
         'traceparent', c.traceparent, 'progress', c.progress - 'at',
-        'notes', case when c.subsystem = any (s.choosing) then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end
+        'notes', case when c.subsystem = any (s.choosing) then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes',
+            '[]') else '[]' end
     )::text order by c.taken_at, c.priority desc, c.turn)
     from gaia.pull_claim c
     where c.worker = r.worker and c.epoch = r.epoch
@@ -107,7 +108,8 @@ select coalesce(j.state = 'running', false) as is_owned,
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[])
     with ordinality as n (subsystem, key, token, worker, epoch, verb, number)
 left join lateral (
-    select * from gaia.job where subsystem = n.subsystem and key = n.key and token = n.token and worker = n.worker and epoch = n.epoch offset 0
+    select * from gaia.job where subsystem = n.subsystem and key = n.key and token = n.token and worker = n.worker and epoch = n.epoch
+    offset 0
 ) j on true
 order by n.number;
 

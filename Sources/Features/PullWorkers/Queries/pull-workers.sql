@@ -22,7 +22,8 @@ select name from serving;
 
 -- name: subsystemList
 -- The subsystems that pull workers serve.
-select name, attempts_max, claim_limit_ms, repeatable from gaia.pull_subsystem join gaia.subsystem using (name) where is_remote order by name;
+select name, attempts_max, claim_limit_ms, repeatable from gaia.pull_subsystem join gaia.subsystem using (name)
+where is_remote order by name;
 
 -- name: pullCheck
 -- Fails unless the principal owns the worker, has its grants, and the epoch has not ended.

@@ -105,7 +105,8 @@ begin
         has_dropped := has_dropped or cardinality(claimed) < cardinality(picked.keys);
         -- A job that fitted and has not ended is locked by another transaction.
         perform gaia.settle(
-            picked.subsystem, array_agg(key), array_agg(taken_at), not has_ended, case when fits and not has_ended then interval '1 second' end)
+            picked.subsystem, array_agg(key), array_agg(taken_at), not has_ended,
+                case when fits and not has_ended then interval '1 second' end)
         from (
             select n.*, coalesce(n.key = any (picked.keys), false) as fits, not exists (
                 select from gaia.job where subsystem = picked.subsystem and key = n.key and finished_at is null offset 0) as has_ended
@@ -119,7 +120,8 @@ end $$;
 
 -- Claims jobs for requests of different workers. The arrays have one element for each request; `scopes` has one scope per line. The first
 -- try of a request passes null as its poll. While it waits, its further tries pass the number that the first one returned. A repeat
--- of a request that has jobs gets no more. A request that is refused has no row. Nor has one of a worker that serves a subsystem with its own
+-- of a request that has jobs gets no more. A request that is refused has no row. Nor has one of a worker that serves a
+-- subsystem with its own
 -- choice, unless the caller has picked those jobs: `has_chosen`.
 create or replace function gaia.claim_pulled(
     principals text[], scopes text[], workers bigint[], epochs integer[], requests text[], polls bigint[], wanted integer[],
@@ -136,11 +138,13 @@ begin
     with allowed as materialized (
         select r.*, served.names, case when served.names is null then 'draining' else w.status end as status, exists (
             select from gaia.pull_claim c where c.worker = r.worker and c.epoch = r.epoch and c.request = r.request offset 0) as is_repeat
-        from unnest(principals, scopes, workers, epochs, requests, polls, wanted) as r (principal, scopes, worker, epoch, request, poll, wanted)
+        from unnest(principals, scopes, workers, epochs, requests, polls, wanted)
+            as r (principal, scopes, worker, epoch, request, poll, wanted)
         cross join lateral (select * from gaia.live_pull_worker where id = r.worker and epoch = r.epoch and slots >= r.wanted offset 0) w
         -- A worker whose subsystems were all switched to Swift workers has nothing left to wait for.
         cross join lateral (
-            select array_agg(name) as names, bool_or(has_own_choice) as chooses from gaia.subsystem where name = any (w.subsystems) and is_remote
+            select array_agg(name) as names, bool_or(has_own_choice) as chooses from gaia.subsystem
+            where name = any (w.subsystems) and is_remote
         ) served
         where gaia.missing_work_grant(string_to_array(r.scopes, chr(10)), w.subsystems, w.name) is null
           and (has_chosen or served.chooses is not true)
@@ -150,21 +154,25 @@ begin
             resent = case when a.is_repeat then gaia.resent_again(p, a.epoch, a.request) else p.resent - a.request end
         from allowed a
         where p.worker = a.worker and p.principal || '' = a.principal and p.poll = coalesce(a.poll, p.poll)
-        returning a.worker, a.epoch, a.request, a.wanted, a.names, a.status, p.poll, a.is_repeat, a.status = 'ready' and not a.is_repeat as picks
+        returning a.worker, a.epoch, a.request, a.wanted, a.names, a.status, p.poll, a.is_repeat,
+            a.status = 'ready' and not a.is_repeat as picks
     )
-    select array_agg(c.worker) as all_workers, array_agg(c.request) as all_requests, array_agg(c.poll) as polls, array_agg(c.status) as statuses,
+    select array_agg(c.worker) as all_workers, array_agg(c.request) as all_requests, array_agg(c.poll) as polls,
+        array_agg(c.status) as statuses,
         max(c.poll) as poll, array_agg(c.worker) filter (where picks) as workers, array_agg(c.epoch) filter (where picks) as epochs,
         array_agg(c.request) filter (where picks) as requests, array_agg(c.wanted) filter (where picks) as wanted,
         array(
             select s.name from gaia.subsystem s
-            where s.name = any (array(select unnest(names) from counted where picks)) and not s.has_own_choice order by s.name) as subsystems
+            where s.name = any (array(select unnest(names) from counted
+            where picks)) and not s.has_own_choice order by s.name) as subsystems
     into begun
     from counted c;
 
     subsystems := array(select s from unnest(begun.subsystems) s where gaia.backlog_wait_ms(s) = 0);
     perform gaia.wake_backlog(s) from unnest(subsystems) s;
     -- The subsystems of a worker take turns at being asked first.
-    turns := array(select s from unnest(subsystems) with ordinality as u (s, number) order by (number + begun.poll) % cardinality(subsystems));
+    turns := array(select s from unnest(subsystems) with ordinality as u (s, number)
+    order by (number + begun.poll) % cardinality(subsystems));
     -- A round can find only jobs that have ended. The bound keeps the transaction short if thousands have.
     for round in 1..20 loop
         exit when subsystems = '{}' and not has_chosen;

@@ -238,7 +238,8 @@ begin
         raise exception '% cannot be repeatable, because its subsystem is not; to change that: gaia subsystem set % --repeatable',
             refused, split_part(refused, '.', 1) using errcode = 'GA006';
     end if;
-    select s into crowded from unnest(subsystems) s where (select count(*) from gaia.job_type where starts_with(name, s || '.')) > types_max;
+    select s into crowded from unnest(subsystems) s
+    where (select count(*) from gaia.job_type where starts_with(name, s || '.')) > types_max;
     if found then
         raise exception 'the subsystem % can have at most % types; remove old ones with: gaia types remove TYPE', crowded, types_max
             using errcode = 'GA006';

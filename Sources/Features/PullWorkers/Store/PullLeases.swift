@@ -175,7 +175,10 @@ extension FleetStore {
                 .int32Array(types.map { $0.attemptsMax.map { Int32(clamping: $0) } }),
                 .boolArray(types.map(\.isRepeatable)),
             ]
-            let bound: [PostgresValue] = [.textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes)), .textArray(types.filter { $0.isRepeatable == true }.map(\.name))]
+            let bound: [PostgresValue] = [
+                .textArray(profile.subsystems), .int32(Int32(PullLimit.subsystemTypes)),
+                .textArray(types.filter { $0.isRepeatable == true }.map(\.name)),
+            ]
             statements += [(SQL.pullTypes, columns), (SQL.pullTypesCheck, bound)]
         }
         let row = try await refusable(statements)[0].only()
