@@ -24,8 +24,8 @@ select coalesce((
         'claim_limit_ms', coalesce(s.claim_limits -> c.subsystem, '600000'),
         'deadline_ms', (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8, 'subject', c.subject, 'group', c.group_name,
         'traceparent', c.traceparent, 'progress', c.progress - 'at',
-        'notes', case when c.subsystem = any (s.choosing) then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes',
-            '[]') else '[]' end
+        'notes', case when c.subsystem = any (s.choosing)
+            then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end
     )::text order by c.taken_at, c.priority desc, c.turn)
     from gaia.pull_claim c
     where c.worker = r.worker and c.epoch = r.epoch
@@ -97,8 +97,9 @@ select coalesce(j.state = 'running', false) as is_owned,
         select r.state from gaia.pull_receipt r
         where (r.key, r.subsystem, r.token, r.worker, r.epoch, r.verb) = (n.key, n.subsystem, n.token, n.worker, n.epoch, n.verb)
     ) end as ended_as,
-    (select taken_at from gaia.backlog b
-        where b.key = n.key and b.subsystem = n.subsystem and b.worker + 0 = n.worker and b.epoch = n.epoch and j.state is not null),
+    -- With the worker in the condition, the planner could read all taken rows instead of one by key.
+    (select case when b.worker = j.worker and b.epoch = j.epoch then taken_at end from gaia.backlog b
+        where b.key = n.key and b.subsystem = n.subsystem) as taken_at,
     j.type, j.attempt, j.attempts_max, j.backoff, j.repeatable, j.reply_to, j.correlation_id, j.subject, j.traceparent,
     (date_part('epoch', now() - coalesce(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms,
     (date_part('epoch', now() - j.claimed_at) * 1000)::int8 as ran_ms,

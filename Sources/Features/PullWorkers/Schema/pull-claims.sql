@@ -88,7 +88,7 @@ begin
                 from unnest(workers, requests) as r (worker, request)
                 cross join lateral (
                     select subsystem, key, taken_at, turn from gaia.backlog
-                    where worker = r.worker and request = r.request and taken_at + interval '0' >= now() offset 0
+                    where worker = r.worker and request = r.request and coalesce(taken_at >= now(), false) offset 0
                 ) b
                 cross join lateral (
                     select coalesce((select octet_length(payload) from gaia.job where subsystem = b.subsystem and key = b.key), 0) as bytes
@@ -106,7 +106,7 @@ begin
         -- A job that fitted and has not ended is locked by another transaction.
         perform gaia.settle(
             picked.subsystem, array_agg(key), array_agg(taken_at), not has_ended,
-                case when fits and not has_ended then interval '1 second' end)
+            case when fits and not has_ended then interval '1 second' end)
         from (
             select n.*, coalesce(n.key = any (picked.keys), false) as fits, not exists (
                 select from gaia.job where subsystem = picked.subsystem and key = n.key and finished_at is null offset 0) as has_ended
@@ -163,16 +163,16 @@ begin
         array_agg(c.request) filter (where picks) as requests, array_agg(c.wanted) filter (where picks) as wanted,
         array(
             select s.name from gaia.subsystem s
-            where s.name = any (array(select unnest(names) from counted
-            where picks)) and not s.has_own_choice order by s.name) as subsystems
+            where s.name = any (array(select unnest(names) from counted where picks)) and not s.has_own_choice
+            order by s.name) as subsystems
     into begun
     from counted c;
 
     subsystems := array(select s from unnest(begun.subsystems) s where gaia.backlog_wait_ms(s) = 0);
     perform gaia.wake_backlog(s) from unnest(subsystems) s;
     -- The subsystems of a worker take turns at being asked first.
-    turns := array(select s from unnest(subsystems) with ordinality as u (s, number)
-    order by (number + begun.poll) % cardinality(subsystems));
+    turns := array(
+        select s from unnest(subsystems) with ordinality as u (s, number) order by (number + begun.poll) % cardinality(subsystems));
     -- A round can find only jobs that have ended. The bound keeps the transaction short if thousands have.
     for round in 1..20 loop
         exit when subsystems = '{}' and not has_chosen;
@@ -239,7 +239,7 @@ begin
             -- A debounced job keeps its turn, because the jobs that it has replaced are found by it.
             update gaia.backlog b set position = n.place, turn = n.place
             from (select *, nextval('gaia.backlog_position') as place from unnest(part.keys, part.taken_ats) as u (key, taken_at)) n
-            where b.key = n.key and b.subsystem = part.subsystem and b.taken_at + interval '0' = n.taken_at and b.turn = b.position;
+            where b.key = n.key and b.subsystem = part.subsystem and coalesce(b.taken_at = n.taken_at, false) and b.turn = b.position;
         end if;
         perform gaia.settle(part.subsystem, part.keys, part.taken_ats, part.is_published, part.pause);
     end loop;

@@ -29,7 +29,7 @@ create table gaia.pull_worker (
     question text,
     answer text
 ) with (fillfactor = 50);
-create index pull_worker_principal on gaia.pull_worker (principal, worker);
+create index pull_worker_principal on gaia.pull_worker (principal);
 create unique index worker_pull_name on gaia.worker (name) where mode = 'remote' and state <> 'gone';
 
 -- How claims ended that did not succeed. A repeat of the request gets the same answer, even if the job has run again since. After a
