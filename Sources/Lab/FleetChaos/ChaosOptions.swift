@@ -8,6 +8,8 @@ package struct ChaosOptions: Sendable {
     /// All random choices depend on it.
     package var seed: UInt64 = 1
     package var jobs = 4_000
+    /// The number of ordered groups. About a sixth of the jobs belong to one.
+    package var groups = 8
     package var workers = 4
     package var dispatchers = 3
     /// Nodes of the broker.

@@ -85,16 +85,20 @@ package struct ChaosReport: Sendable {
         }
         let pulled = Set(evidence.workload.items.filter(\.kind.isPulled).map(\.key))
         let returned = evidence.transitions.filter { $0.oldState == "running" && $0.newState == "queued" }
+        let affected = Set(effects.map(\.key))
+        let grouped = evidence.workload.items.filter { affected.contains($0.key) }.compactMap(\.group)
         counts += [
+            Count(name: "groups with effects", value: Set(grouped).count),
+            Count(name: "jobs of groups with effects", value: grouped.count),
             Count(name: "pull jobs and tasks confirmed", value: pulled.intersection(acknowledged).count),
-            Count(name: "pull jobs and tasks offered again", value: returned.count { pulled.contains($0.key) }),
+            Count(name: "pull jobs and tasks returned to the backlog", value: returned.count { pulled.contains($0.key) }),
             Count(
                 name: "jobs that ran after upstream jobs",
                 value: evidence.workload.items.count {
                     !$0.after.isEmpty && evidence.ledger[$0.key]?.state == "succeeded"
                 }),
             Count(name: "effects accepted", value: effects.count),
-            Count(name: "effects repeated by a later claim", value: effects.count - Set(effects.map(\.key)).count),
+            Count(name: "effects repeated by a later claim", value: effects.count - affected.count),
             Count(
                 name: "effects rejected for an outdated token", value: evidence.effects.filter { !$0.isAccepted }.count),
             Count(name: "results received", value: evidence.results.values.reduce(0) { $0 + $1.values.reduce(0, +) }),

@@ -37,7 +37,7 @@ package struct ChaosRun: Sendable {
     /// The limit for the database connections of a worker or a dispatcher: a pool, and one each for the liveness lock, for
     /// cancellations and for locks.
     private static let connectionsPerProcess = 8
-    /// `gaia web` also has two more pools, and listens for offers.
+    /// `gaia web` also has two more pools, and listens for waiting jobs.
     private static let connectionsPerWeb = 14
 
     private var connectionsMax: Int {
@@ -145,8 +145,9 @@ package struct ChaosRun: Sendable {
 
     // MARK: The fleet
 
-    /// Declares the pull subsystems, and returns the secret of a token for them and for live events.
+    /// Declares the fair subsystems, and returns the secret of a token for pull workers and for live events.
     private func preparePull(_ store: FleetStore) async throws -> String {
+        try await store.setMode(.fair, of: Workload.groupedType.subsystem)
         for subsystem in ChaosSession.subsystems {
             try await store.serveByPull(subsystem, attemptsMax: 20, claimLimit: ChaosOptions.claimLimit)
         }
@@ -270,7 +271,7 @@ package struct ChaosRun: Sendable {
         _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer, _ target: EffectTarget,
         _ clock: RunClock, _ fleet: Supervisors, _ sampler: ResourceSampler
     ) async throws -> ChaosReport {
-        let workload = Workload(seed: options.seed, jobs: options.jobs, hasPoison: options.hasPoison)
+        let workload = Workload(seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison)
         let last = Mutex("")
         let injector = Injector(
             stack: stack, fleet: fleet, observer: observer, clock: clock, target: target,
@@ -415,7 +416,7 @@ package struct ChaosRun: Sendable {
         try await AMQPPublisher.publishInsisting(messages, observer.amqp, logger: logger)
     }
 
-    /// The messages that stay in the queues. One count is not enough: a repeat of a job that has ended can still be on its way,
+    /// The messages that stay in the queues, and the rows in the backlog. One count is not enough: a repeat of a job that has ended can still be on its way,
     /// and a message that is parked again and again is in no queue for a moment.
     private func stuckInQueues(_ observer: Observer) async throws -> Int {
         let deadline = ContinuousClock.now + ChaosOptions.patience
@@ -430,7 +431,7 @@ package struct ChaosRun: Sendable {
     }
 
     private func leftInQueues(_ observer: Observer) async throws -> Int {
-        var left = 0
+        var left = try await observer.backlogRows()
         for queue in Observer.jobQueues + Observer.subsystems.map(FleetBroker.parkedQueue) {
             left += try await observer.waiting(in: queue) ?? 0
         }

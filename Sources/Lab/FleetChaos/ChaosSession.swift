@@ -40,17 +40,25 @@ package struct ChaosSession: Sendable {
             let milliseconds = work?["ms"]?.int, let failures = work?["failures"]?.int,
             let nonce = work?["nonce"]?.string
         else { throw ChaosError("a claim returned a job that the run did not enqueue: \(job.text())") }
-        try await Task.sleep(for: .milliseconds(milliseconds))
-        guard try await lease.send(.progress, job, ["note": .string("attempt \(attempt)")]) else { return }
-        try await lease.awaitValid()
-        let headers = EffectReport.headers(.effect, key: key, token: Int64(token), attempt: attempt, nonce: nonce)
-        var failure = attempt <= failures ? "fails on purpose" : nil
-        do {
-            let response = try await curl.perform(
-                CurlRequest(method: "POST", url: "\(target)/effect", headers: headers, timeout: .seconds(20)))
-            if response.status != 200 { failure = "the target answered \(response.status)" }
-        } catch {
-            failure = "the target did not answer: \(error)"
+        let group = work?["group"]?.string
+        /// Returns why it failed, or nil.
+        func report(_ step: EffectReport.Step) async throws -> String? {
+            try await lease.awaitValid()
+            let headers = EffectReport.headers(
+                step, key: key, token: Int64(token), attempt: attempt, nonce: nonce, group: group)
+            do {
+                let response = try await curl.perform(
+                    CurlRequest(method: "POST", url: "\(target)/effect", headers: headers, timeout: .seconds(20)))
+                return response.status == 200 ? nil : "the target answered \(response.status)"
+            } catch {
+                return "the target did not answer: \(error)"
+            }
+        }
+        var failure = group == nil ? nil : try await report(.begin)
+        if failure == nil {
+            try await Task.sleep(for: .milliseconds(milliseconds))
+            guard try await lease.send(.progress, job, ["note": .string("attempt \(attempt)")]) else { return }
+            failure = try await report(.effect) ?? (attempt <= failures ? "fails on purpose" : nil)
         }
         try await lease.send(failure == nil ? .complete : .fail, job, failure.map { ["message": .string($0)] } ?? [:])
     }

@@ -22,7 +22,7 @@ package struct ChaosSubsystem: Sendable {
 
     /// - Parameter isOldRelease: leaves out one type, so that the worker parks its jobs.
     package func definitions(isOldRelease: Bool) -> [JobDefinition] {
-        [effect, parent, lock, once, failing, poison] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
+        [effect, parent, lock, once, failing, poison, effect.renamed(Workload.groupedType)] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
     }
 
     /// The only type of the worker for the harness's own jobs.
@@ -40,8 +40,9 @@ package struct ChaosSubsystem: Sendable {
 
     private var effect: JobDefinition {
         JobDefinition(EffectWork.self, retry: Self.retry) { (work: EffectWork, context: JobContext) -> Int in
+            if work.group != nil { try await report(.begin, work.nonce, context, group: work.group) }
             try await Task.sleep(for: .milliseconds(work.ms))
-            try await report(.effect, work.nonce, context)
+            try await report(.effect, work.nonce, context, group: work.group)
             if context.attempt <= work.failures {
                 throw JobFailure(.transient, code: "chaos", message: "fails on purpose")
             }
@@ -101,10 +102,10 @@ package struct ChaosSubsystem: Sendable {
 
     /// - Throws: a transient failure if the target did not answer or rejected the token.
     private func report(
-        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil
+        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil
     ) async throws {
         var headers = EffectReport.headers(
-            step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce)
+            step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce, group: group)
         if let lock {
             headers.append((EffectReport.Header.lock, lock.name))
             headers.append((EffectReport.Header.lockToken, "\(lock.token)"))

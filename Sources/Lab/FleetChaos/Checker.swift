@@ -28,6 +28,7 @@ struct Evidence: Sendable {
     let connectionsMax: Int
     /// The messages in `gaia.dead`.
     let deadLetters: [(reason: String, key: String, payload: String)]
+    /// Messages, and rows of the backlog.
     let leftInQueues: Int
     /// The deadlocks that PostgreSQL counted.
     let deadlocks: Int
@@ -84,17 +85,18 @@ struct Checker: Sendable {
             ("the fleet recovers by itself", recoveries()), ("lost commits raise an alarm", alarms()),
             ("a planned switch cancels no job", interruptions()),
             ("memory, descriptors, threads bounded", bounds()),
-            ("no process ends unexpectedly", processes()), ("nothing is left in the queues", leftovers()),
+            ("no process ends unexpectedly", processes()), ("nothing is left in the queues or the backlog", leftovers()),
             ("transactions do not deadlock", deadlocks()),
             ("tasks with overlapping paths never run at once", overlappingTasks()),
             ("live events arrive once and in order", liveEvents()),
             ("jobs start after their upstream jobs", workflowOrder()),
+            ("groups run in order, one job at a time", groupOrder()),
         ].flatMap { name, found in
             found.map { Violation(invariant: name, text: $0.text, keys: $0.keys) }
         }
     }
 
-    static let invariants = 27
+    static let invariants = 28
 
     typealias Finding = (text: String, keys: [String])
 
@@ -341,6 +343,33 @@ struct Checker: Sendable {
         return finding(early) { "\($0) jobs started before their upstream jobs had ended as they must" }
     }
 
+    /// Uses only what the target saw. Each job reports its start and its end, so two jobs that overlap are out of order too: the
+    /// target either accepts their effects in turns, or rejects one of the earlier job, which then returns with a higher token.
+    /// A restore repeats jobs, so effects under lost claims do not count. Nor does a job that lost its place with its row.
+    private func groupOrder() -> [Finding] {
+        typealias Seen = (effect: Effect, item: Workload.Item)
+        let seen = evidence.effects.compactMap { effect -> Seen? in
+            guard let item = byKey[effect.key], item.group != nil, !losses.hasClaim(of: effect),
+                !losses.changes(of: effect.key).contains(where: { $0.oldState == nil })
+            else { return nil }
+            return (effect, item)
+        }
+        var (early, low): (Set<String>, Set<String>) = ([], [])
+        for group in Dictionary(grouping: seen, by: \.item.group).values {
+            let accepted = group.filter(\.effect.isAccepted)
+            for (one, next) in zip(accepted, accepted.dropFirst()) where one.item.index > next.item.index {
+                early.insert(one.item.key)
+            }
+            let byJob = group.sorted { ($0.item.index, $0.effect.token) < ($1.item.index, $1.effect.token) }
+            for (one, next) in zip(byJob, byJob.dropFirst())
+            where one.item.index < next.item.index && one.effect.token >= next.effect.token {
+                low.insert(next.item.key)
+            }
+        }
+        return finding(early) { "\($0) jobs started before an earlier job of their group had ended" }
+            + finding(low) { "\($0) jobs had a token that is not above those of the earlier jobs of their group" }
+    }
+
     private func staleLeaders() -> [Finding] {
         evidence.staleWrites.prefix(5).map {
             ("\($0.application) wrote (\($0.what)) while \($0.leader) was the leader", [])
@@ -409,7 +438,7 @@ struct Checker: Sendable {
     }
 
     private func leftovers() -> [Finding] {
-        evidence.leftInQueues > 0 ? [("\(evidence.leftInQueues) messages are left in the job queues", [])] : []
+        evidence.leftInQueues > 0 ? [("\(evidence.leftInQueues) jobs are left in the queues or the backlog", [])] : []
     }
 
     /// The fleet repeats such transactions, but each repeat costs a second.

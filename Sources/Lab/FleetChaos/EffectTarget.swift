@@ -12,24 +12,25 @@ enum EffectReport {
         case effect
         /// The start of a handler whose job has no effect.
         case attempt
-        /// The first and the last effect under a lock.
+        /// The first and the last effect under a lock. A job of a group has `begin` and then `effect`.
         case begin, end
     }
 
     enum Header {
         static let key = "Idempotency-Key", token = "X-Token", attempt = "X-Attempt", step = "X-Step", nonce = "X-Nonce"
         static let process = "X-Process", lock = "X-Lock", lockToken = "X-Lock-Token", sent = "X-Sent"
+        static let group = "X-Group"
     }
 
     /// - Parameter key: the job's idempotency key.
-    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String) -> [(
+    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil) -> [(
         name: String, value: String
     )] {
         [
             (Header.key, Workload.key(ofWireKey: key)), (Header.token, "\(token)"), (Header.attempt, "\(attempt)"),
             (Header.step, step.rawValue), (Header.nonce, nonce), (Header.process, "\(getpid())"),
             (Header.sent, "\(uptime)"),
-        ]
+        ] + (group.map { [(Header.group, $0)] } ?? [])
     }
 
     /// Nanoseconds of the machine's monotonic clock, which all its processes share.
@@ -54,7 +55,7 @@ struct Effect: Sendable {
 
 /// The HTTP server on which the run's jobs have their effects. It has no faults and shares no code with the fleet. It records
 /// every request. Like any service that relies on fencing tokens, it rejects a token that is lower than one it has seen for the
-/// same job or the same lock.
+/// same job, group or lock.
 final class EffectTarget: Sendable {
     private struct State {
         var effects: [Effect] = []
@@ -105,13 +106,14 @@ final class EffectTarget: Sendable {
         let at = clock.now - .nanoseconds(Int64(EffectReport.uptime) - sent)
         let lock = text(EffectReport.Header.lock)
         let lockToken = text(EffectReport.Header.lockToken).flatMap { Int64($0) }
+        let scope = text(EffectReport.Header.group) ?? key
         let isAccepted = state.withLock { state in
-            var isAccepted = token >= state.tokens[key, default: 0]
+            var isAccepted = token >= state.tokens[scope, default: 0]
             if let lock, let lockToken {
                 isAccepted = isAccepted && lockToken >= state.lockTokens[lock, default: 0]
                 if isAccepted { state.lockTokens[lock] = lockToken }
             }
-            if isAccepted { state.tokens[key] = token }
+            if isAccepted { state.tokens[scope] = token }
             state.effects.append(
                 Effect(
                     at: at, key: key, step: step, token: token,

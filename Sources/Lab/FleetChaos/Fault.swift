@@ -77,6 +77,8 @@ package enum Fault: String, Sendable, CaseIterable, Codable {
     case databaseSwitch = "database-switch"
     /// An application calls the fleet's SQL functions and does not commit.
     case openTransaction = "open-transaction"
+    /// An operator switches a subsystem between `fifo` and `fair` three times. So later faults meet it in the other mode.
+    case modeSwitch = "mode-switch"
 
     // The network between one process and its servers.
     /// Blocks one direction. The data arrive later, as when TCP repeats lost packets.
@@ -119,7 +121,7 @@ package enum Fault: String, Sendable, CaseIterable, Codable {
             .brokerDiskLost, .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
             .broker
         case .databaseRestart, .databaseCrash, .commitCut, .databaseLock, .commitDelay, .connectionsFull,
-            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction:
+            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction, .modeSwitch:
             .database
         case .linkMute, .linkReset, .linkDelay: .process
         }
@@ -159,7 +161,7 @@ package enum Fault: String, Sendable, CaseIterable, Codable {
         case .consumerTimeout: isBrisk ? 6_000...8_000 : 10_000...20_000
         case .nodePartition: isBrisk ? 3_000...12_000 : 3_000...60_000
         case .databaseLock: 500...3_000
-        case .commitDelay: 1_000...4_000
+        case .commitDelay, .modeSwitch: 1_000...4_000
         case .connectionsFull: isBrisk ? 1_500...2_500 : 1_500...10_000
         case .linkMute: isBrisk ? 1_000...4_000 : 1_000...15_000
         case .linkDelay: 1_000...4_000

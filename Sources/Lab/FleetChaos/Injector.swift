@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStack
+import FleetStore
 import FoundationEssentials
 import Glibc
 import PostgresClient
@@ -199,6 +200,7 @@ final class Injector: Sendable {
             evidence = try await injectDatabaseFault(injection.fault, for: length)
         case .linkMute, .linkReset, .linkDelay, .databaseMute, .livenessReset:
             evidence = try await injectLinkFault(supervisor(injection.part), injection, for: length)
+        case .modeSwitch: evidence = try await switchMode(within: length)
         case .queueDelete: return try await deleteQueue()
         case .brokerDiskLost: return try await loseBrokerDisk(probes)
         case .databaseRestore: return try await restoreBackup(probes, purging: isEven, for: length)
@@ -208,6 +210,18 @@ final class Injector: Sendable {
         case .openTransaction: return try await leaveTransactionsOpen(probes, committing: isEven, for: length)
         }
         return FaultOutcome(evidence)
+    }
+
+    private func switchMode(within length: Duration) async throws -> String {
+        let (store, name) = (FleetStore(pool: observer.pool), ChaosSubsystem.name)
+        let isFair = try await !observer.insist("select from gaia.subsystem where name = '\(name)' and mode = 'fair'").isEmpty
+        let modes: [SubsystemMode] = isFair ? [.fifo, .fair, .fifo] : [.fair, .fifo, .fair]
+        for mode in modes {
+            // An earlier fault can have cut the connection.
+            try await chaosEventually("\(name) to be \(mode.rawValue)") { (try? await store.setMode(mode, of: name)) == true }
+            try await Task.sleep(for: length / modes.count)
+        }
+        return "\(name) was switched to \(modes.map(\.rawValue).joined(separator: ", then "))"
     }
 
     // MARK: Processes

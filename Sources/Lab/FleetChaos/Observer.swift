@@ -14,7 +14,7 @@ struct Observer: Sendable {
     let logger: Logger
     let results = Results()
 
-    static let subsystems = [ChaosSubsystem.name, ProbeJobs.subsystem] + ChaosSession.subsystems
+    static let subsystems = [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + ChaosSession.subsystems
     static let jobQueues = subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
     static let poolSize = 4
     static let applicationName = "chaos observer"
@@ -136,6 +136,10 @@ struct Observer: Sendable {
             try await insist("select key from gaia.job where finished_at is not null").map {
                 Workload.key(ofWireKey: try $0.get(0))
             })
+    }
+
+    func backlogRows() async throws -> Int {
+        Int(try await insist("select count(*) from gaia.backlog").single().get(0, as: Int64.self))
     }
 
     /// The state and token of each job that needs a message or a worker to go on.

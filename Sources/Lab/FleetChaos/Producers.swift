@@ -56,7 +56,8 @@ struct Producers: Sendable {
         name: "chaos-enqueue",
         sql: """
             select case when $6 = '[]'
-                then gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond', urgent => $5)
+                then gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond', urgent => $5,
+                    group_name => nullif($7::text, ''), group_failure => case when $7 <> '' then 'skip' end)
                 else gaia.enqueue_after($6::text::jsonb, $1, $2::text::jsonb, $3, $4 * interval '1 millisecond', urgent => $5) end
             """)
 
@@ -96,7 +97,8 @@ struct Producers: Sendable {
         _ pool: PostgresPool
     ) async throws {
         let items = workload.items.prefix { $0.route != .handler }
-        for item in items where item.index % Self.lanes == lane {
+        // The jobs of a group share a lane, so each is confirmed before the next is sent.
+        for item in items where (item.group ?? item.index) % Self.lanes == lane {
             let due = span * (Double(item.index) / Double(items.count))
             // The delay can grow during the sleep.
             while clock.now < due + delay() { try await Task.sleep(until: clock.instant(due + delay())) }
@@ -158,7 +160,7 @@ struct Producers: Sendable {
         let parameters: [PostgresValue] = [
             .text(job.type.description), .text(String(decoding: job.payload, as: UTF8.self)), .text(job.key),
             .int64(item.route == .sqlLater ? Int64(200 + item.index % 1_800) : 0), .bool(job.isUrgent),
-            .text(after.document),
+            .text(after.document), .text(item.groupName ?? ""),
         ]
         do {
             try await pool.withTransaction { session in

@@ -48,17 +48,17 @@ struct Workload: Sendable {
 
     struct Item: Sendable {
         let index: Int
-        let kind: Kind
-        let route: Route
+        var kind: Kind
+        var route: Route
         /// How often the same job is enqueued again.
         let repeats: Int
         /// Whether another job is enqueued with the same key.
-        let hasConflict: Bool
+        var hasConflict: Bool
         /// Whether the producer does not try again after a failure.
-        let givesUp: Bool
+        var givesUp: Bool
         /// Whether the transaction that enqueues it is rolled back.
-        let isRolledBack: Bool
-        let isUrgent: Bool
+        var isRolledBack: Bool
+        var isUrgent: Bool
         /// How long its handler takes.
         let milliseconds: Int
         /// The number of attempts that fail first.
@@ -70,6 +70,10 @@ struct Workload: Sendable {
         var parent: Int?
         /// For a parent: the ``wireKey`` of each job that it enqueues.
         var children: [String] = []
+        /// The number of its ordered group. The jobs of a group are enqueued in the order of their indexes.
+        var group: Int?
+
+        var groupName: String? { group.map { "group-\($0)" } }
 
         /// For a task: a directory, or one of two files in it.
         var path: String { lock + ["", "/a", "/b"][index % 3] }
@@ -93,6 +97,8 @@ struct Workload: Sendable {
                     String(decoding: job.payload, as: UTF8.self).replacing(#""first""#, with: #""\u0066irst""#).utf8)
             }
             job.isUrgent = isUrgent
+            // A job that is taken for poison must not hold up the others for ever.
+            job.group = groupName.map { JobGroup($0, onFailure: .skip) }
             job.producer = "chaos"
             return job
         }
@@ -104,7 +110,13 @@ struct Workload: Sendable {
         }
 
         private func parameters(nonce: String) throws -> Job {
-            switch kind {
+            if let groupName {
+                let work = EffectWork(ms: milliseconds, failures: failures, nonce: nonce, group: groupName)
+                return Job(
+                    type: kind.isPulled ? Workload.pulledType : Workload.groupedType, key: key,
+                    payload: try Job(work, key: key).payload)
+            }
+            return switch kind {
             case .effect, .cancelled:
                 try Job(EffectWork(ms: milliseconds, failures: failures, nonce: nonce), key: key)
             case .novel:
@@ -159,8 +171,10 @@ struct Workload: Sendable {
     static let locks = 7
     static let pulledType: JobType = "pulled.effect.v1"
     static let novelType: JobType = "chaos.effect.v2"
+    /// Its subsystem is always fair, while that of the other jobs changes its mode.
+    static let groupedType: JobType = "grouped.effect.v1"
 
-    init(seed: UInt64, jobs: Int, hasPoison: Bool = true) {
+    init(seed: UInt64, jobs: Int, groups: Int = 0, hasPoison: Bool = true) {
         var random = SplitMix64(seed: seed).split("jobs")
         items = (1...jobs).map { index in
             func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &random) < percent }
@@ -194,15 +208,30 @@ struct Workload: Sendable {
                 failures: chance(6) ? Int.random(in: 1...2, using: &random) : 0,
                 lock: "lock-\(Int.random(in: 1...Self.locks, using: &random))")
         }
+        if groups > 0 { addGroups(groups, seed: seed) }
         addLinks(seed: seed)
         for parent in items where parent.kind == .parent { addChildren(to: parent) }
+    }
+
+    /// Puts some `effect` jobs into groups. Pull workers run every other group. A group has one route, and its producer never gives
+    /// up, because otherwise the order of arrival is not known.
+    private mutating func addGroups(_ count: Int, seed: UInt64) {
+        var random = SplitMix64(seed: seed).split("groups")
+        for var item in items where item.kind == .effect && Int.random(in: 0..<10, using: &random) < 3 {
+            let group = Int.random(in: 0..<count, using: &random)
+            (item.group, item.kind) = (group, group.isMultiple(of: 2) ? .effect : .pulled)
+            item.route = group % 4 < 2 ? .broker : .sql
+            item.isRolledBack = item.isRolledBack && item.route == .sql
+            (item.hasConflict, item.givesUp, item.isUrgent) = (false, false, false)
+            items[item.index - 1] = item
+        }
     }
 
     /// Lets most `effect` jobs from SQL wait for jobs that are enqueued a little before or after them. There is no cycle, because a
     /// later job is named only if it cannot wait itself.
     private mutating func addLinks(seed: UInt64) {
         var random = SplitMix64(seed: seed).split("links")
-        func canWait(_ item: Item) -> Bool { item.kind == .effect && item.route != .broker }
+        func canWait(_ item: Item) -> Bool { item.kind == .effect && item.route != .broker && item.group == nil }
         var previous: Int?
         for item in items where canWait(item) && Int.random(in: 0..<4, using: &random) > 0 {
             var near = Set((0..<3).map { _ in item.index + Int.random(in: -30...30, using: &random) })
@@ -237,6 +266,8 @@ struct EffectWork: JobParameters {
     static let type: JobType = "chaos.effect.v1"
     let ms, failures: Int
     let nonce: String
+    /// A job of a group also reports its start.
+    var group: String?
 }
 
 struct ParentWork: JobParameters {

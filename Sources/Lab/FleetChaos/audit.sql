@@ -27,7 +27,7 @@ begin
         coalesce(
             old.state = 'running'
                 and (new.token > old.token and (old.worker, old.epoch) <> (new.worker, new.epoch)
-                    -- The job of a pull worker is queued again before the next claim.
+                    -- A job of the backlog is queued again before the next claim.
                     or new.state = 'queued' and new.errors <> old.errors and new.errors -> -1 ? 'lost')
                 and exists (
                     select from gaia.worker w

@@ -47,6 +47,8 @@ struct ChaosCommand: AsyncParsableCommand {
         @OptionGroup var fleet: FleetOptions
         @Option(name: .long, help: "The number of jobs.")
         var jobs = 4_000
+        @Option(name: .long, help: "The number of ordered groups, 0 to 100,000. About a sixth of the jobs belong to one.")
+        var groups = ChaosOptions().groups
         @Option(name: .long, help: "How often each fault is injected: the first time alone, then mixed with others.")
         var injections = 1
         @Option(name: .long, help: "The number of broker nodes: 1, 3, 5 or 7. Some faults need several.")
@@ -65,6 +67,7 @@ struct ChaosCommand: AsyncParsableCommand {
             if jobs < 10 || injections < 1 {
                 throw ValidationError("--jobs must be at least 10, and --injections at least 1")
             }
+            if !(0...100_000).contains(groups) { throw ValidationError("--groups must be from 0 to 100,000") }
             if ![1, 3, 5, 7].contains(nodes) { throw ValidationError("--nodes must be 1, 3, 5 or 7") }
             if ChaosOptions.Pace(rawValue: pace) == nil { throw ValidationError("--pace must be brisk or full") }
             if try options().possibleFaults.isEmpty {
@@ -74,7 +77,7 @@ struct ChaosCommand: AsyncParsableCommand {
 
         func options() throws -> ChaosOptions {
             var options = fleet.options()
-            options.jobs = jobs
+            (options.jobs, options.groups) = (jobs, groups)
             options.injections = injections
             options.nodes = nodes
             options.pace = ChaosOptions.Pace(rawValue: pace) ?? .brisk

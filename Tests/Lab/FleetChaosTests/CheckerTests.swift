@@ -8,7 +8,7 @@ import Testing
 struct CheckerTests {
     /// The records of a run without problems: every job runs once, on one worker.
     struct SampleRun: Sendable {
-        var workload = Workload(seed: 7, jobs: 400)
+        var workload: Workload
         var journal: [JournalEntry] = []
         var effects: [Effect] = []
         var results: [String: [String: Int]] = [:]
@@ -23,7 +23,8 @@ struct CheckerTests {
         var deadlocks = 0
         var live = LiveProbe.Record(confirmed: [1, 2], received: [[1, 2]])
 
-        init() {
+        init(groups: Int = 0) {
+            workload = Workload(seed: 7, jobs: 400, groups: groups)
             let enqueued = workload.items.filter {
                 !$0.isRolledBack && $0.parent.map { workload[$0].isRolledBack } != true
             }
@@ -67,8 +68,9 @@ struct CheckerTests {
                 case .cancelled: "cancelled"
                 case .effect, .lock, .once, .pulled, .task, .novel, .parent: "succeeded"
                 }
-            move(item.key, nil, "running", token: 1)
-            move(item.key, "running", state, token: 1)
+            let token = item.group == nil ? 1 : Int64(item.index)
+            move(item.key, nil, "running", token: token)
+            move(item.key, "running", state, token: token)
             let steps: [EffectReport.Step] =
                 switch item.kind {
                 case .effect, .once, .pulled, .task, .novel, .parent: [.effect]
@@ -76,8 +78,8 @@ struct CheckerTests {
                 case .failing, .poison: [.attempt]
                 case .cancelled, .flawed: []
                 }
-            for step in steps { addEffect(item, step, token: 1) }
-            ledger[item.key] = Observer.LedgerRow(state: state, token: 1, attempt: 1, crashes: 0, errors: "[]")
+            for step in steps { addEffect(item, step, token: token) }
+            ledger[item.key] = Observer.LedgerRow(state: state, token: token, attempt: 1, crashes: 0, errors: "[]")
             results[item.key] = ["chaos/\(item.key)/\(state)": 1]
             if item.hasConflict { deadLetters.append(("conflict", item.key, "{}")) }
         }
@@ -135,6 +137,12 @@ struct CheckerTests {
             transitions.removeAll { keys.contains($0.key) }
             for key in keys { move(key, "queued", "running", token: 1, oldToken: 0) }
             for key in keys { move(key, "running", "succeeded", token: 1) }
+        }
+
+        /// The first two jobs of a group.
+        var pair: (first: Workload.Item, second: Workload.Item) {
+            let jobs = workload.items.filter { $0.group == 0 }
+            return (jobs[0], jobs[1])
         }
 
         /// Removes all records of a job except the producer's.
@@ -356,7 +364,7 @@ struct CheckerTests {
                 Supervisor.Exit(
                     at: .zero, process: "worker-1.1", status: .exited(69), wasRequested: false, wasReady: true))
         },
-        Defect("messages left in a queue", breaks: "nothing is left in the queues") { $0.left = 1 },
+        Defect("messages left in a queue", breaks: "nothing is left in the queues or the backlog") { $0.left = 1 },
         Defect("a result that is published again without a cause", breaks: "repeated results are explained") {
             let key = $0.item(.effect).key
             $0.results[key] = $0.results[key]?.mapValues { $0 + 1 }
@@ -386,6 +394,14 @@ struct CheckerTests {
             run.forget(item.key)
             run.addRun(item)
         },
+        Defect("two jobs of a group that overlap", breaks: "groups run in order, one job at a time") { run in
+            run = SampleRun(groups: 4)
+            run.addEffect(run.pair.first, .begin, token: Int64(run.pair.first.index))
+        },
+        Defect("two jobs of a group with one token", breaks: "groups run in order, one job at a time") { run in
+            run = SampleRun(groups: 4)
+            run.addEffect(run.pair.second, .begin, token: Int64(run.pair.first.index), isAccepted: false)
+        },
         Defect("a job that is never released", breaks: "every job in the ledger ends") { run in
             let key = run.downstream("succeeded").key
             run.forget(key)
@@ -395,6 +411,20 @@ struct CheckerTests {
             run.forget(run.downstream("succeeded", ofHandler: true).key)
         },
     ]
+
+    @Test("A job of a group can run again after a later one, if a restore has lost the claim of that")
+    func restoredGroup() {
+        var run = SampleRun(groups: 4)
+        #expect(run.violations.isEmpty, "\(run.violations)")
+        let second = run.pair.second
+        run.addEffect(second, .begin, token: 0)
+        run.effects.insert(run.effects.removeLast(), at: 0)
+        #expect(run.violations.contains { $0.invariant.hasPrefix("groups run in order") })
+        run.move(second.key, "queued", "running", token: 0, at: 0)
+        let lost = run.transitions.removeLast()
+        run.inject(.databaseRestore, at: 0) { $0.lostChanges = [lost] }
+        #expect(run.violations.isEmpty, "\(run.violations)")
+    }
 
     @Test("Tasks for different files of one directory can run at the same time")
     func separatePaths() {
