@@ -74,6 +74,40 @@ tests:
               summary: "Jobs are blocked because an upstream job has failed: an operator must decide"
               description: "gaia status names one of them, and gaia job explain says what to do."
               runbook_url: "docs/monitoring.md#gaiajobsblocked"
+  # GaiaGroupsBlocked
+  - interval: 1m
+    input_series:
+      - series: 'gaia_backlog_blocked_groups{instance="d",subsystem="mail"}'
+        values: '0 0 2x30'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: GaiaGroupsBlocked
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaGroupsBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: mail}
+            exp_annotations:
+              summary: "Groups of mail are blocked by failed jobs: an operator must decide"
+              description: "gaia backlog list names the jobs. Replay or skip them."
+              runbook_url: "docs/monitoring.md#gaiagroupsblocked"
+  # GaiaBacklogUnserved
+  - interval: 1m
+    input_series:
+      - series: 'gaia_backlog_unserved_types{instance="d",subsystem="mail"}'
+        values: '0 0 2x30'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: GaiaBacklogUnserved
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: GaiaBacklogUnserved
+        exp_alerts:
+          - exp_labels: {severity: critical, subsystem: mail}
+            exp_annotations:
+              summary: "Jobs wait in the backlog of mail, but no live worker runs their type"
+              description: "gaia status names the type. Start a worker that has it."
+              runbook_url: "docs/monitoring.md#gaiabacklogunserved"
   # GaiaRetryStorm
   - interval: 1m
     input_series:

@@ -41,6 +41,22 @@ groups:
           summary: "Jobs are blocked because an upstream job has failed: an operator must decide"
           description: "gaia status names one of them, and gaia job explain says what to do."
           runbook_url: docs/monitoring.md#gaiajobsblocked
+      - alert: GaiaGroupsBlocked
+        expr: 'max by (subsystem) (gaia_backlog_blocked_groups) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Groups of {{ $labels.subsystem }} are blocked by failed jobs: an operator must decide"
+          description: "gaia backlog list names the jobs. Replay or skip them."
+          runbook_url: docs/monitoring.md#gaiagroupsblocked
+      - alert: GaiaBacklogUnserved
+        expr: 'max by (subsystem) (gaia_backlog_unserved_types) > 0'
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs wait in the backlog of {{ $labels.subsystem }}, but no live worker runs their type"
+          description: "gaia status names the type. Start a worker that has it."
+          runbook_url: docs/monitoring.md#gaiabacklogunserved
       - alert: GaiaRetryStorm
         expr: |
           sum by (subsystem) (rate(gaia_jobs_total{outcome="retried"}[5m]))

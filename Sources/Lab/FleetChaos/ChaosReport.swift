@@ -91,7 +91,8 @@ package struct ChaosReport: Sendable {
             Count(name: "groups with effects", value: Set(grouped).count),
             Count(name: "jobs of groups with effects", value: grouped.count),
             Count(name: "pull jobs and tasks confirmed", value: pulled.intersection(acknowledged).count),
-            Count(name: "pull jobs and tasks returned to the backlog", value: returned.count { pulled.contains($0.key) }),
+            Count(
+                name: "pull jobs and tasks returned to the backlog", value: returned.count { pulled.contains($0.key) }),
             Count(
                 name: "jobs that ran after upstream jobs",
                 value: evidence.workload.items.count {

@@ -271,7 +271,8 @@ package struct ChaosRun: Sendable {
         _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer, _ target: EffectTarget,
         _ clock: RunClock, _ fleet: Supervisors, _ sampler: ResourceSampler
     ) async throws -> ChaosReport {
-        let workload = Workload(seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison)
+        let workload = Workload(
+            seed: options.seed, jobs: options.jobs, groups: options.groups, hasPoison: options.hasPoison)
         let last = Mutex("")
         let injector = Injector(
             stack: stack, fleet: fleet, observer: observer, clock: clock, target: target,

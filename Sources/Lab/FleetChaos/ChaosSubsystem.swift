@@ -22,7 +22,8 @@ package struct ChaosSubsystem: Sendable {
 
     /// - Parameter isOldRelease: leaves out one type, so that the worker parks its jobs.
     package func definitions(isOldRelease: Bool) -> [JobDefinition] {
-        [effect, parent, lock, once, failing, poison, effect.renamed(Workload.groupedType)] + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
+        [effect, parent, lock, once, failing, poison, effect.renamed(Workload.groupedType)]
+            + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
     }
 
     /// The only type of the worker for the harness's own jobs.
@@ -105,7 +106,8 @@ package struct ChaosSubsystem: Sendable {
         _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil
     ) async throws {
         var headers = EffectReport.headers(
-            step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce, group: group)
+            step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce,
+            group: group)
         if let lock {
             headers.append((EffectReport.Header.lock, lock.name))
             headers.append((EffectReport.Header.lockToken, "\(lock.token)"))

@@ -23,9 +23,11 @@ enum EffectReport {
     }
 
     /// - Parameter key: the job's idempotency key.
-    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil) -> [(
-        name: String, value: String
-    )] {
+    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil)
+        -> [(
+            name: String, value: String
+        )]
+    {
         [
             (Header.key, Workload.key(ofWireKey: key)), (Header.token, "\(token)"), (Header.attempt, "\(attempt)"),
             (Header.step, step.rawValue), (Header.nonce, nonce), (Header.process, "\(getpid())"),

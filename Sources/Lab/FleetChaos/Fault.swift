@@ -121,7 +121,8 @@ package enum Fault: String, Sendable, CaseIterable, Codable {
             .brokerDiskLost, .nodeKill, .nodeFreeze, .nodePartition, .majorityLoss:
             .broker
         case .databaseRestart, .databaseCrash, .commitCut, .databaseLock, .commitDelay, .connectionsFull,
-            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction, .modeSwitch:
+            .databaseDiskFull, .databaseStop, .databaseRestore, .databaseFailover, .databaseSwitch, .openTransaction,
+            .modeSwitch:
             .database
         case .linkMute, .linkReset, .linkDelay: .process
         }

@@ -214,11 +214,14 @@ final class Injector: Sendable {
 
     private func switchMode(within length: Duration) async throws -> String {
         let (store, name) = (FleetStore(pool: observer.pool), ChaosSubsystem.name)
-        let isFair = try await !observer.insist("select from gaia.subsystem where name = '\(name)' and mode = 'fair'").isEmpty
+        let isFair = try await !observer.insist("select from gaia.subsystem where name = '\(name)' and mode = 'fair'")
+            .isEmpty
         let modes: [SubsystemMode] = isFair ? [.fifo, .fair, .fifo] : [.fair, .fifo, .fair]
         for mode in modes {
             // An earlier fault can have cut the connection.
-            try await chaosEventually("\(name) to be \(mode.rawValue)") { (try? await store.setMode(mode, of: name)) == true }
+            try await chaosEventually("\(name) to be \(mode.rawValue)") {
+                (try? await store.setMode(mode, of: name)) == true
+            }
             try await Task.sleep(for: length / modes.count)
         }
         return "\(name) was switched to \(modes.map(\.rawValue).joined(separator: ", then "))"

@@ -20,7 +20,8 @@ struct Losses: Sendable {
             if created.isEmpty, messages == .none { continue }
             // A job that was confirmed again after the fault must be there.
             for item in workload.items where confirmed[item.key] ?? .zero <= record.ended {
-                let isInLostQueue = messages == .all || (messages == .ofSwiftWorkers && !item.kind.isPulled && item.group == nil)
+                let isInLostQueue =
+                    messages == .all || (messages == .ofSwiftWorkers && !item.kind.isPulled && item.group == nil)
                 if created.contains(item.key) || (item.route == .broker && isInLostQueue) { jobs.insert(item.key) }
             }
         }

@@ -14,7 +14,8 @@ struct Observer: Sendable {
     let logger: Logger
     let results = Results()
 
-    static let subsystems = [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + ChaosSession.subsystems
+    static let subsystems =
+        [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + ChaosSession.subsystems
     static let jobQueues = subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] }
     static let poolSize = 4
     static let applicationName = "chaos observer"

@@ -47,7 +47,8 @@ struct ChaosCommand: AsyncParsableCommand {
         @OptionGroup var fleet: FleetOptions
         @Option(name: .long, help: "The number of jobs.")
         var jobs = 4_000
-        @Option(name: .long, help: "The number of ordered groups, 0 to 100,000. About a sixth of the jobs belong to one.")
+        @Option(
+            name: .long, help: "The number of ordered groups, 0 to 100,000. About a sixth of the jobs belong to one.")
         var groups = ChaosOptions().groups
         @Option(name: .long, help: "How often each fault is injected: the first time alone, then mixed with others.")
         var injections = 1

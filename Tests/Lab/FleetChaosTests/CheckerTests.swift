@@ -417,7 +417,7 @@ struct CheckerTests {
         var run = SampleRun(groups: 4)
         #expect(run.violations.isEmpty, "\(run.violations)")
         let second = run.pair.second
-        run.addEffect(second, .begin, token: 0)
+        run.addEffect(second, .begin, token: 0, at: 0)
         run.effects.insert(run.effects.removeLast(), at: 0)
         #expect(run.violations.contains { $0.invariant.hasPrefix("groups run in order") })
         run.move(second.key, "queued", "running", token: 0, at: 0)
