@@ -45,6 +45,7 @@ struct DashboardTests {
                 try await hostileJobs(visitor, all.fleet)
                 try await failures(visitor, all.fleet, isFixed)
                 try await controls(visitor, all.store)
+                try await backlog(visitor, all.store)
                 try await sessions(visitor, all)
                 try await visitor.open("/activity", showing: "The lock was taken")
                 let actions = try await all.store.actions(atMost: 100).filter { $0.actor != "command" }
@@ -184,6 +185,15 @@ struct DashboardTests {
         try await visitor.open("/locks", showing: "books")
         try await visitor.act("Release", "was taken")
         try await visitor.sees("No held locks")
+    }
+
+    private func backlog(_ visitor: Visitor, _ store: FleetStore) async throws {
+        try await store.seedBacklog("g1", "g2", type: "test.unserved.v1", subject: "acme", group: "<b>order")
+        try await store.failInBacklog("g1")
+        try await visitor.open("/backlog", showing: "<b>order")
+        try await visitor.sees("acme")
+        try await visitor.act("Skip", "was skipped")
+        try await visitor.sees("No group is blocked")
     }
 
     private func sessions(_ visitor: Visitor, _ all: PullFleet) async throws {

@@ -23,6 +23,20 @@ struct AlarmTests {
         #expect(alarms(snapshot(ledger([worker()]))) == [])
     }
 
+    @Test("A backlog counts as waiting jobs, and has alarms for blocked groups and for types without a worker")
+    func backlog() {
+        var backlog = BacklogRecord(SubsystemRecord(name: "api", mode: .fair))
+        (backlog.waiting, backlog.ready, backlog.workers) = (6, 4, 1)
+        var fleet = ledger([worker()])
+        fleet.backlogs = [backlog]
+        #expect(frame(snapshot(fleet)).subsystems.map(\.ready) == [1_210] && alarms(snapshot(fleet)) == [])
+        (backlog.blockedGroups, backlog.blockingKey, backlog.unservedTypes) = (1, "k", ["api.new.v1"])
+        fleet.backlogs = [backlog]
+        let found = alarms(snapshot(fleet))
+        expect(found, .warning, "A group of api is blocked, because api/k has failed.", "gaia backlog list api")
+        expect(found, .bad, "Jobs wait in the backlog of api, but no live worker runs api.new.v1.", "start a worker")
+    }
+
     @Test("500 remote workers follow the Swift workers, and their silence is one warning")
     func sessions() {
         func fleet(leaseSeconds: Double) -> FleetSnapshot {
