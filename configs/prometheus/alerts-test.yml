@@ -398,8 +398,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: d}
             exp_annotations:
-              summary: "Jobs wait, but no live pull worker or session can take them"
-              description: "gaia status says why. Start a worker with the subsystem and the capabilities that they need."
+              summary: "Tasks wait, but no live session can take them"
+              description: "gaia status says why. Start a session with the capabilities that they need."
               runbook_url: docs/monitoring.md#gaiaoffersstuck
   # GaiaScheduleLate
   - interval: 1m

@@ -190,8 +190,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs wait, but no live pull worker or session can take them"
-          description: "gaia status says why. Start a worker with the subsystem and the capabilities that they need."
+          summary: "Tasks wait, but no live session can take them"
+          description: "gaia status says why. Start a session with the capabilities that they need."
           runbook_url: docs/monitoring.md#gaiaoffersstuck
       - alert: GaiaScheduleLate
         expr: gaia_fleet_schedule_late_seconds > 60

@@ -24,7 +24,9 @@ struct BacklogCommandTests {
     func modes() async throws {
         try await HTTPFleet.use(workers: 0, pulled: ["demo"]) { web in
             let (store, local) = (web.fleet.store, Shell(environment: web.fleet.place.environment))
-            let remote = Shell(environment: ["GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("ada", "view", "operate")])
+            let remote = Shell(environment: [
+                "GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("ada", "view", "operate"),
+            ])
             let viewer = Shell(environment: ["GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("bob", "view")])
             try await remote("backlog set test acme --weight 2", status: 65, saying: "subsystem set test --mode fair")
             try await viewer("subsystem set test --mode fair", status: 78, saying: "operate")
@@ -61,7 +63,8 @@ struct BacklogCommandTests {
     func weightsMax() async throws {
         try await Ledger.with { ledger in
             try await ledger.pool.script(
-                "insert into gaia.subject_weight select 'test', n, 2 from generate_series(1, \(FleetStore.weightsMax)) n")
+                "insert into gaia.subject_weight select 'test', n, 2 from generate_series(1, \(FleetStore.weightsMax)) n"
+            )
             #expect(try await !ledger.store.setWeight(3, of: "new", in: "test"))
             #expect(try await ledger.store.setWeight(3, of: "1", in: "test"))
             #expect(try await ledger.store.setWeight(1, of: "1", in: "test"))
@@ -73,7 +76,9 @@ struct BacklogCommandTests {
     func listAndSkip() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in
             let (store, local) = (web.fleet.store, Shell(environment: web.fleet.place.environment))
-            let remote = Shell(environment: ["GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("ada", "view", "operate")])
+            let remote = Shell(environment: [
+                "GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("ada", "view", "operate"),
+            ])
             try await store.setMode(.fair, of: "test")
             try await store.seedBacklog("a1", "a2", "a3", subject: "acme")
             try await store.seedBacklog("g1", "g2", subject: "bolt", group: "order-17")
