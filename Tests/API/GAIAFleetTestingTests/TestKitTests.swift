@@ -191,3 +191,22 @@ struct TestKitTests {
         #expect(try await JobRunner([report]).run(Script(name: ""), upstream: results).value == "31375 true")
     }
 }
+
+@Suite("Limits in a JobRunner", .timeLimit(.minutes(30)))
+struct RunnerLimitTests {
+    @Test("A job waits for a limit without using an attempt, and a long wait is an error of the test")
+    func waiting() async throws {
+        let definition = JobDefinition(Script.self, retry: .never) { (_, context) -> String in
+            if context.token == 1 { throw LimitError.busy(name: "n", retryAfter: .zero) }
+            try await context.limits.spend(1, of: "n")
+            return "attempt \(context.attempt)"
+        }
+        let limits = InMemoryLimits()
+        let runner = JobRunner([definition], limits: limits)
+        let run = try await runner.run(Script(name: "x"))
+        #expect(run.attempts.map(\.state) == [.queued, .succeeded])
+        #expect(try run.value == "attempt 1")
+        limits.close("n", for: .seconds(600))
+        await #expect(throws: LimitError.self) { try await runner.run(Script(name: "x")) }
+    }
+}

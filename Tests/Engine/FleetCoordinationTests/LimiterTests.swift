@@ -237,6 +237,34 @@ struct ConcurrencyLimiterTests {
     }
 }
 
+@Suite("Brief waits for limits")
+struct BriefWaitTests {
+    @Test("When all permits are in use, one job waits for a moment and the others leave at once")
+    func full() {
+        let time = Time()
+        var line = ConcurrencyLimiter("n", LimitRule(name: "n", concurrency: 1), now: time(0))
+        #expect(line.wait(1, within: LimitBound.waitShort, now: time(0)) == nil)
+        _ = line.nextRequest(time(0))
+        #expect(line.handleAnswer(.share(1), time(1)).done == [1])
+        #expect(line.wait(2, within: LimitBound.waitShort, now: time(1)) == nil)
+        #expect(line.wait(3, within: LimitBound.waitShort, now: time(1)) != nil)
+        #expect(line.wait(4, within: .seconds(5), now: time(1)) == nil)
+        #expect(Array(line.advance(time(101)).failures.keys) == [2])
+    }
+
+    @Test("A brief wait lasts until a slow database has answered, and a refund goes with the next request")
+    func slow() {
+        let time = Time()
+        var line = RateLimiter("n", LimitRule(name: "n", rate: 100, burst: 10), now: time(0))
+        #expect(line.wait(1, units: 1, within: LimitBound.waitShort, now: time(0)) == nil)
+        _ = line.nextRequest(time(0))
+        #expect(line.advance(time(500)).isEmpty)
+        #expect(line.handleAnswer(.granted(units: 1, ahead: -0.1, rate: 100), time(600)).done == [1])
+        line.refund(1)
+        #expect(line.nextRequest(time(700))?.unused == 1)
+    }
+}
+
 @Suite("Finding the limit for a name")
 struct LimitListTests {
     @Test("An exact name takes precedence over patterns, and a longer pattern over a shorter one")

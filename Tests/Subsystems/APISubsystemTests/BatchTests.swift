@@ -47,6 +47,27 @@ extension ServerTests {
             }
         }
 
+        @Test(
+            "A batch whose first call finds its limit used up waits for it without a call; later calls wait in the slot"
+        )
+        func limited() async throws {
+            try await WebService.with { service async throws in
+                try await withAPI { api async throws in
+                    let calls = batch(
+                        Array(repeating: RequestParameters(url: "\(service.url)/echo"), count: 3), concurrency: 3)
+                    let none = InMemoryLimits(concurrency: ["api.host.127.0.0.1": 0])
+                    let failure = try await failureOf {
+                        try await api.run(calls, context(BatchParameters.type, limits: none), as: BatchOutput.self)
+                    }
+                    #expect(failure.limitWait?.name == "api.host.127.0.0.1")
+                    #expect(try await service.counts().requests == 0)
+                    let slow = InMemoryLimits(rates: ["api.all": .init(perSecond: 4, burst: 1)])
+                    let output: BatchOutput = try await api.run(calls, context(BatchParameters.type, limits: slow))
+                    #expect(output.succeeded == 3)
+                }
+            }
+        }
+
         @Test("After Retry-After the host gets no more calls of the batch, and they say when to retry")
         func throttled() async throws {
             try await WebService.with { service async throws in

@@ -1,0 +1,307 @@
+import FleetHost
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+import Synchronization
+
+/// The last part of `/v1/workers/ID/VERB`, for requests of one running job.
+package enum ContextVerb: String, Sendable, CaseIterable {
+    case upstream, enqueue, lock, unlock, spend, permit
+    case returnPermit = "return-permit"
+
+    /// The members of its body, besides `epoch`, `id` and `token`.
+    var members: [String] {
+        switch self {
+        case .upstream: ["job", "from"]
+        case .enqueue: ["jobs", "after", "before", "always"]
+        case .lock, .unlock, .permit, .returnPermit: ["name"]
+        case .spend: ["name", "units"]
+        }
+    }
+
+    var canWait: Bool { [.lock, .spend, .permit].contains(self) }
+}
+
+/// Gives the jobs of pull workers what a `JobContext` gives a Swift handler: upstream results, children, locks and limits. Each request
+/// is fenced by its claim.
+final class ContextAPI: Sendable {
+    private let web: WebContext
+    private let isClosing = Atomic(false)
+
+    /// The most jobs that one request enqueues. They are one transaction.
+    private static let childrenMax = 500
+    /// A page of upstream results ends with the read that reaches either bound.
+    private static let (resultsMax, resultBytesMax, resultsPerRead) = (100, 4 << 20, 10)
+    /// The first and the longest pause between two tries to get a lock or a permit.
+    private static let pauses = Duration.milliseconds(20) ... .milliseconds(250)
+
+    init(_ web: WebContext) { self.web = web }
+
+    /// Ends all waits for locks and permits.
+    func beginShutdown() { isClosing.store(true, ordering: .relaxed) }
+
+    /// A request whose claim was checked.
+    private struct Request {
+        let call: HTTPCall
+        let body: DocumentFields
+        let owner: WorkerEpoch
+        let claim: ClaimID
+        let job: JobContext
+
+        var wait: Duration { call.wait ?? LimitBound.waitShort }
+    }
+
+    func perform(_ verb: ContextVerb, worker: Int64, _ call: HTTPCall, _ credential: PullCredential) async throws
+        -> Response
+    {
+        let body = try call.fields(
+            of: "the body of '\(verb.rawValue)'", known: ["epoch", "id", "token"] + verb.members)
+        let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
+        let claim = try body.claim()
+        guard let job = try await retryingOnce({ try await web.store.context(of: claim, caller) }) else {
+            throw Self.stale(claim)
+        }
+        let request = Request(call: call, body: body, owner: caller.owner, claim: claim, job: job)
+        do {
+            let answer =
+                switch verb {
+                case .upstream: try await upstream(request)
+                case .enqueue: try await enqueue(request)
+                case .spend: try await spend(request)
+                case .lock, .permit: try await take(hold(request, isPermit: verb == .permit), request)
+                case .unlock, .returnPermit: try await release(hold(request, isPermit: verb == .returnPermit))
+                }
+            return .json(.ok, Array(answer.utf8))
+        } catch is ClaimLost {
+            throw Self.stale(claim)
+        } catch WorkflowError.invalid(let reason) {
+            throw PullRefusal(.invalid, reason)
+        } catch WorkflowError.unavailable(let reason) {
+            throw Problem.unavailable(reason)
+        }
+    }
+
+    private static func stale(_ claim: ClaimID) -> PullRefusal {
+        PullRefusal(
+            .staleToken, "this worker does not own \(claim.identity) with token \(claim.token); stop working on it")
+    }
+
+    // MARK: Workflows
+
+    private func upstream(_ request: Request) async throws -> String {
+        let (one, from) = try (request.body.identity("job"), request.body.identity("from"))
+        guard one == nil || from == nil else { throw InvalidJobDocument("give 'job' or 'from', not both") }
+        let (ledger, job) = (LedgerWorkflows(store: web.store), request.claim.identity)
+        var (results, next, bytes) = ([UpstreamResult](), from, 0)
+        if let one {
+            results = try await ledger.upstreams(of: job, from: one, atMost: 1)
+            guard results.first?.job == one else {
+                throw InvalidJobDocument("\(job) has not waited for \(one); add it to 'after'")
+            }
+        } else {
+            repeat {
+                let page = try await ledger.upstreams(of: job, from: next, atMost: Self.resultsPerRead + 1)
+                results += page.prefix(Self.resultsPerRead)
+                bytes += page.reduce(0) { $0 + ($1.output?.text.utf8.count ?? 0) }
+                next = page.dropFirst(Self.resultsPerRead).first?.job
+            } while next != nil && results.count < Self.resultsMax && bytes < Self.resultBytesMax
+        }
+        let documents = results.map { result in
+            var json = JSONWriter()
+            json.beginObject()
+            json.member("id", result.job.description)
+            if let state = result.state { json.member("state", state.rawValue) }
+            if let output = result.output { json.member("output", json: output.text) }
+            json.endObject()
+            return json.text
+        }
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("jobs", json: "[\(documents.joined(separator: ","))]")
+        if let next { json.member("next", next.description) }
+        json.endObject()
+        return json.text
+    }
+
+    private func enqueue(_ request: Request) async throws -> String {
+        let (body, caller) = (request.body, request.call.caller)
+        guard let given = body.json("jobs")?.elements, (1...Self.childrenMax).contains(given.count) else {
+            throw InvalidJobDocument(
+                "'jobs' must be a list of 1 to \(Self.childrenMax) jobs; send more in further requests")
+        }
+        let next = try body.identity("before")
+        guard let always = Bool(body.json("always")?.text ?? "false"), next != nil || !always else {
+            throw InvalidJobDocument("'always' must be true or false, and needs 'before'")
+        }
+        let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
+        try web.unfinished.requireRoom(for: caller)
+        let children = try given.map { try child($0, after: wanted, of: request) }
+        // With a user's token, the keys in it have got the user's prefix.
+        let after = children.first?.after ?? []
+        if let flaw = after.flaw(for: children.map(\.job)) { throw InvalidJobDocument("no job was enqueued: \(flaw)") }
+        try await LedgerWorkflows(store: web.store).enqueue(
+            children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
+            always: always,
+            by: request.job)
+        for child in children { web.unfinished.add(child, for: caller) }
+        let ids = children.map { child in
+            var json = JSONWriter()
+            json.beginObject()
+            json.member("id", child.job.identity.description)
+            json.endObject()
+            return json.text
+        }
+        return #"{"jobs":[\#(ids.joined(separator: ","))]}"#
+    }
+
+    /// Reads a child, and checks the caller's grants as for any job. Only a child in the job's own subsystem needs none.
+    private func child(_ json: RawJSON, after: [Upstream], of request: Request) throws -> JobDocument {
+        let document = try JobDocument(compact: json.text[...].utf8)
+        if let member = ["delay_ms", "cron", "after"].first(where: { json[$0] != nil }) {
+            throw InvalidJobDocument(
+                "a child cannot have '\(member)'; it starts at once, or after the 'after' of the request")
+        }
+        let bytesMax = web.configuration.payloadBytesMax
+        guard document.job.payload.count <= bytesMax else {
+            throw Problem.tooLarge(
+                "the payload of \(document.job.identity) has more than \(bytesMax) bytes (limits.payload_bytes)")
+        }
+        let subsystem = document.job.type.subsystem
+        let isGranted = subsystem == request.job.type.subsystem && !isBuiltIn(subsystem)
+        return try web.settings.features.admit(
+ JobDocument(job: document.job, payload: document.payload, delay: nil, after: after), from: request.call.caller, isGranted: isGranted)
+    }
+
+    /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
+    private func isBuiltIn(_ subsystem: String) -> Bool {
+        web.settings.features.pullTypes.contains { $0.subsystem == subsystem }
+    }
+
+    // MARK: Locks and limits
+
+    /// The member `name`, if the caller can use it. Only a token that can use the names of a built-in subsystem through jobs can use
+    /// them directly.
+    private func name(_ request: Request, isLimit: Bool) throws -> String {
+        let caller = request.call.caller
+        if isBuiltIn(request.job.type.subsystem) || caller.user != nil { try caller.require(.operate) }
+        guard isLimit else {
+            let name = try request.body.required("name") { try request.body.string($0) }
+            do { try LockLimit.check(name) } catch { throw InvalidJobDocument(error.description) }
+            if name.utf8.starts(with: "file/".utf8) { try caller.require(Grant("enqueue", "file")) }
+            return name
+        }
+        let name = try request.body.required("name", request.body.limitName)
+        if let subsystem = ["api", "network"].first(where: { name.hasPrefix("\($0).") }) {
+            try caller.require(Grant("enqueue", subsystem))
+        }
+        return name
+    }
+
+    private func hold(_ request: Request, isPermit: Bool) throws -> Hold {
+        Hold(try name(request, isLimit: isPermit), isPermit: isPermit, of: request.claim, by: request.owner)
+    }
+
+    private func take(_ hold: Hold, _ request: Request) async throws -> String {
+        let end = ContinuousClock.now + request.wait
+        var pause = Self.pauses.lowerBound
+        while true {
+            let isOver = request.call.disconnect.hasHappened || isClosing.load(ordering: .relaxed)
+            let left = isOver ? .zero : max(.zero, end - .now)
+            switch try await retryingOnce({ try await web.store.take(hold, within: left) }) {
+            case .held(let token): return token.map { #"{"lock_token":\#($0)}"# } ?? "{}"
+            case .stale: throw Self.stale(hold.claim)
+            case .closed(let time): throw Self.refusal(.closed(name: hold.name, reopens: time))
+            case .tooMany:
+                throw Problem.tooMany(
+                    code: "too_many_locks", "this worker has 1,000 locks and permits; release some first", retryAfter: 1
+                )
+            case .busy where left > .zero:
+                try await request.call.sleep(for: min(pause, left))
+                pause = min(pause * 2, Self.pauses.upperBound)
+            case .busy where hold.isPermit: throw Self.refusal(.busy(name: hold.name, retryAfter: LimitBound.waitShort))
+            case .busy:
+                throw Problem(
+                    .conflict, code: "lock_busy",
+                    "others hold the lock '\(hold.name)'; ask again with 'wait', or snooze the job")
+            }
+        }
+    }
+
+    private func release(_ hold: Hold) async throws -> String {
+        try await retryingOnce { try await web.store.release(hold) }
+        return "{}"
+    }
+
+    private func spend(_ request: Request) async throws -> String {
+        let (name, units) = try (name(request, isLimit: true), request.body.units())
+        let (rule, closed) = try await retryingOnce { try await web.store.rate(of: name) }
+        if let closed { throw Self.refusal(.closed(name: name, reopens: closed)) }
+        guard let rule else { return "{}" }
+        guard rule.timeBeyondBurst(units) <= request.wait else {
+            throw InvalidJobDocument(
+                "even with a full burst, \(units) units of '\(name)' take \(rule.timeBeyondBurst(units).text); "
+                    + "ask with a longer 'wait', ask for fewer, or raise the burst")
+        }
+        let wanted = UnitsRequest(
+            name: name, rule: rule.name, first: Double(units), wait: request.wait, more: 0, unused: 0)
+        // If the first answer was lost, its units are lost too. The rate is kept.
+        switch try await retryingOnce({ try await web.store.takeUnits([wanted], by: request.owner) })[0] {
+        case .granted(let units, let ahead, let rate):
+            if ahead + units / rate > 0 { try await request.call.sleep(for: .seconds(ahead + units / rate)) }
+        case .unlimited: break
+        case .busy(let pause): throw Self.refusal(.busy(name: name, retryAfter: pause))
+        case .closed(let pause): throw Self.refusal(.closed(name: name, reopens: pause))
+        case .fenced: throw Self.stale(request.claim)
+        }
+        return "{}"
+    }
+
+    private static func refusal(_ error: LimitError) -> Problem {
+        let failure = error.failure
+        var problem = Problem(
+            .conflict, code: failure.code.replacing(".", with: "_"),
+            "\(error); to wait without a slot, snooze the job with this 'limit'")
+        if let wait = failure.limitWait {
+            problem.members = [("limit", wait.name)]
+            problem.documents = [("retry_after_ms", "\(wait.pause.milliseconds)")]
+        }
+        return problem
+    }
+}
+
+extension DocumentFields {
+    fileprivate func identity(_ member: String) throws -> JobIdentity? {
+        try string(member).map { try Upstream.identity($0) }
+    }
+
+    fileprivate func units() throws -> Int { try integer("units", 1...1_000_000_000_000) ?? 1 }
+
+    fileprivate func limitName(_ member: String) throws -> String? {
+        guard let name = try string(member) else { return nil }
+        guard LimitBound.isName(name), !name.hasSuffix("*") else {
+            throw InvalidJobDocument(
+                "'\(member)' must name a limit: 1 to \(LimitBound.nameBytesMax) bytes, without spaces and '*'")
+        }
+        guard !["subsystem.", "type.", "subject."].contains(where: name.hasPrefix) else {
+            throw InvalidJobDocument("the fleet applies the limit '\(name)' before a job starts; do not ask for it")
+        }
+        return name
+    }
+
+    /// For a job in `snooze` or `fail`: the outcome that makes it wait for its `limit`. Nil if it names none.
+    func limitOutcome() throws -> Outcome? {
+        guard let name = try limitName("limit") else {
+            if json("units") != nil { throw InvalidJobDocument("'units' needs 'limit'") }
+            return nil
+        }
+        guard json("for_ms") == nil, json("retry_after_ms") == nil, try string("kind") ?? "throttled" == "throttled"
+        else {
+            throw InvalidJobDocument(
+                "with 'limit', the job waits until the limit has room; remove 'for_ms', 'retry_after_ms' and 'kind'")
+        }
+        return .failed(LimitError.busy(name: name, retryAfter: .zero, units: try units()).failure)
+    }
+}

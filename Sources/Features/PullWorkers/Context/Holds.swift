@@ -1,0 +1,80 @@
+import FleetModel
+import FleetStore
+import PostgresClient
+
+/// A lock or a permit that a claim of a pull worker has, or wants.
+package struct Hold: Sendable {
+    package let owner: WorkerEpoch
+    package let claim: ClaimID
+    package let name: String
+    package let isPermit: Bool
+
+    package init(_ name: String, isPermit: Bool, of claim: ClaimID, by owner: WorkerEpoch) {
+        (self.owner, self.claim, self.name, self.isPermit) = (owner, claim, name, isPermit)
+    }
+
+    fileprivate var values: [PostgresValue] { owner.values(claim) + [.bool(isPermit), .text(name)] }
+}
+
+package enum HoldAnswer: Sendable, Equatable {
+    /// Only a lock has a token.
+    case held(token: Int64?)
+    case busy
+    case closed(pause: Duration)
+    /// The claim has ended.
+    case stale
+    /// The worker has too many locks and permits.
+    case tooMany
+}
+
+extension WorkerEpoch {
+    fileprivate func values(_ claim: ClaimID) -> [PostgresValue] {
+        values + [.text(claim.identity.subsystem), .text(claim.identity.key), .int64(claim.token)]
+    }
+}
+
+extension FleetStore {
+    /// The context that a Swift handler would have for this claim. Nil if the worker does not own the job with this token.
+    ///
+    /// - Throws: ``PullRefusal`` unless the credential can act as the worker, and its epoch has not ended.
+    func context(of claim: ClaimID, _ caller: PullCaller) async throws -> JobContext? {
+        try await refusable([caller.check(), (SQL.contextOfClaim, caller.owner.values(claim))])[1].first.map { row in
+            try JobContext(
+                type: JobType(validating: row.get(0)), key: claim.identity.key,
+                attempt: Int(row.get(1, as: Int32.self)),
+                token: claim.token, subject: row.get(2), traceparent: row.get(3))
+        }
+    }
+
+    /// The rate that applies to a name, and for how long the name is closed.
+    func rate(of name: String) async throws -> (rule: LimitRule?, closed: Duration?) {
+        let row = try await pool.execute(SQL.limitOfName, [.text(name)]).only()
+        let rule = try row.get(1, as: Double?.self).map { try LimitRule(name: row.get(0), rate: $0, burst: row.get(2)) }
+        return (rule, try row.get(3, as: Int64?.self).map { .milliseconds($0) })
+    }
+
+    /// Tries once to get a lock or a permit. It is harmless to repeat.
+    ///
+    /// - Parameter wait: how long the caller will try again. With zero, a request that gets nothing is withdrawn.
+    package func take(_ hold: Hold, within wait: Duration) async throws -> HoldAnswer {
+        let row = try await pool.execute(SQL.holdTake, hold.values + [.int64(wait.milliseconds)]).only()
+        return switch try row.get(0, as: String.self) {
+        case "held": .held(token: try row.get(1))
+        case "closed": .closed(pause: .milliseconds(try row.get(2, as: Int64.self)))
+        case "stale": .stale
+        case "too-many": .tooMany
+        default: .busy
+        }
+    }
+
+    /// Releases a lock or a permit, if the claim has it.
+    package func release(_ hold: Hold) async throws { try await pool.execute(SQL.holdReturn, hold.values) }
+
+    /// Releases the locks and permits of claims that have ended.
+    package func releaseEndedHolds() async throws { try await pool.execute(SQL.holdsEnd, []) }
+
+    /// The same for one worker, for the transaction that completes its jobs.
+    static func releasingEndedHolds(of owner: WorkerEpoch) -> (PostgresStatement, [PostgresValue]) {
+        (SQL.holdsOfWorkerEnd, owner.values)
+    }
+}

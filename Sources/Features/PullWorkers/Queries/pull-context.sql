@@ -1,0 +1,30 @@
+-- What the running jobs of pull workers can ask for. The functions are in Schema/pull-holds.sql.
+
+-- name: contextOfClaim
+-- A row if this worker owns the job with this token. $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token
+select type, attempt, subject, traceparent from gaia.job
+where subsystem = $3 and key = $4 and (state, token, worker, epoch) = ('running', $5::int8, $1::int8, $2::int4);
+
+-- name: limitOfName
+-- The limit that applies to a name, and for how many ms the name is closed. $1 name
+select name, rate, burst, gaia.ms_until(closed_until) from gaia.limit_of($1);
+
+-- name: holdTake
+-- $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token, $6 whether it is a permit, $7 name, $8 the rest of the wait in ms
+select answer, lock_token, pause_ms from gaia.take_hold($1, $2, $3, $4, $5, $6, $7, $8);
+
+-- name: holdReturn
+-- $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token, $6 whether it is a permit, $7 name
+select gaia.release_holds(array(
+    select h from gaia.pull_hold h
+    where worker = $1 and epoch = $2 and subsystem = $3 and key = $4 and token = $5 and is_permit = $6 and name = $7))::text;
+
+-- name: holdsOfWorkerEnd
+-- Releases the locks and permits of a worker's claims that have ended. $1 worker, $2 epoch
+select gaia.release_holds(array_agg(h))::text from gaia.pull_hold h
+where worker = $1 and epoch = $2 and not gaia.hold_lives(h)
+having count(*) > 0;
+
+-- name: holdsEnd
+-- The same for all workers.
+select gaia.release_holds(array(select h from gaia.pull_hold h where not gaia.hold_lives(h) limit 1000))::text;

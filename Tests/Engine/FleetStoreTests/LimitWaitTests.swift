@@ -1,0 +1,97 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+@Suite("Jobs that wait for limits, and limits without an effect", .timeLimit(.minutes(30)))
+struct LimitWaitTests {
+    private func settlement(_ error: LimitError, age: Duration = .zero) -> Settlement {
+        var random = SplitMix64(seed: 1)
+        return Settlement(
+            .failed(JobFailure(error)), attempt: 1, attemptsMax: 1, age: age, policy: .never, using: &random)
+    }
+
+    private func row(_ key: String, _ ledger: Ledger) async throws -> String? {
+        let statement = PostgresStatement(
+            name: "test-limited-row",
+            sql: "select concat_ws(' ', state, limit_name, units) from gaia.backlog where key = $1")
+        return try await ledger.pool.execute(statement, [.text(key)]).first.map { try $0.get(0, as: String.self) }
+    }
+
+    @Test("A used-up or closed limit makes a job of any age wait; a database that does not answer makes it retry")
+    func settlements() {
+        let old = Duration.seconds(86_400 * 365)
+        #expect(
+            settlement(.busy(name: "n", retryAfter: .seconds(2), units: 7), age: old)
+                == .awaitLimit(LimitWait(name: "n", units: 7, pause: .seconds(2))))
+        #expect(
+            settlement(.closed(name: "n", reopens: .seconds(9)))
+                == .awaitLimit(LimitWait(name: "n", pause: .seconds(9))))
+        #expect(settlement(.unavailable(name: "n", reason: "down")).state == .retrying)
+    }
+
+    @Test("A job that is not repeatable waits only if its handler says that this is safe")
+    func notRepeatable() throws {
+        let job = try JobDefinition(NoopParameters.self, isRepeatable: false) { (_: NoopParameters, _: JobContext) in }
+            .prepare(Array("{}".utf8))
+        let error = LimitError.busy(name: "n", retryAfter: .seconds(1))
+        #expect(job.failure(of: error).kind == .unsafe && job.failure(of: error).limitWait == nil)
+        #expect(job.failure(of: error.failure).limitWait?.name == "n")
+    }
+
+    @Test("The completion puts the job into the backlog without an attempt or an error, and a repeat changes nothing")
+    func completion() async throws {
+        try await Ledger.with { ledger in
+            let owned = try await ledger.own("k", by: ledger.worker())
+            let wait = settlement(.busy(name: "n", retryAfter: .seconds(600), units: 3))
+            let written = CompletionAnswer.settled(finishedAt: nil, attempt: 0, waiters: [])
+            #expect(try await ledger.complete("k", owned, wait) == written)
+            let record = try await ledger.record("k")
+            #expect(record.state == "queued" && record.errors == "[]")
+            #expect(try await row("k", ledger) == "limited n 3")
+            #expect(try await ledger.store.limits().map { "\($0.name) \($0.waiting)" } == ["n 1"])
+
+            try await ledger.pool.script("update gaia.backlog set state = 'ready'")
+            #expect(try await ledger.complete("k", owned, wait) == written)
+            #expect(try await row("k", ledger) == "ready n 3")
+        }
+    }
+
+    @Test(
+        "A limit that can never have an effect is refused",
+        arguments: [
+            ("api.all", false), ("network.bytes", false), ("network.host.*", false), ("network.connections", true),
+            ("api.breaker.*", true), ("subsystem.test.*", true), ("type.test", true), ("subject.test", false),
+        ])
+    func refused(name: String, isRate: Bool) async throws {
+        try await Ledger.with { ledger in
+            let error = await #expect(throws: PostgresError.self) {
+                try await ledger.store.setLimit(name, rate: isRate ? 1 : nil, concurrency: isRate ? nil : 1)
+            }
+            #expect(error?.message.contains("no effect") == true)
+        }
+    }
+
+    @Test("A limit that has no effect so far is reported, until a handler asks for it")
+    func reported() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.remember([NoopParameters.definition])
+            for (name, words) in [
+                ("test", "subsystem.test"), ("gaia.noop.v1", "type.gaia.noop.v1"),
+                ("subsystem.tset", "no subsystem 'tset'"),
+                ("type.gaia.nope.v1", "no type"), ("smtp", "no handler"), ("subsystem.test", nil), ("type.gaia.*", nil),
+                ("type.test.any.v1", nil), ("subject.test.*", nil), ("api.host.*", nil),
+            ] as [(String, String?)] {
+                try await ledger.store.setLimit(name, rate: 1)
+                let warning = try await ledger.store.limitWarning(name)
+                #expect(
+                    words.map { warning?.contains($0) == true } ?? (warning == nil), "\(name): \(warning ?? "none")")
+            }
+            _ = try await ledger.take(1, of: "smtp", by: ledger.worker())
+            #expect(try await ledger.store.limitWarning("smtp") == nil)
+            try await ledger.store.setLimit("smtp", rate: nil, concurrency: 1)
+            #expect(try await ledger.store.limits().first { $0.name == "smtp" }?.warning?.contains("a permit") == true)
+        }
+    }
+}
