@@ -1,0 +1,124 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import PullWorkersFeature
+import TestSupport
+import Testing
+import WebTestKit
+
+extension PullTestWorker {
+    /// Sends a request of one running job.
+    @discardableResult
+    fileprivate func ask(_ verb: String, _ job: JSONValue, _ more: String = "") async throws -> HTTPAnswer {
+        try await send(verb, #", "id": \#(job["id"]?.text() ?? ""), "token": \#(job["token"]?.int ?? 0)\#(more)"#)
+    }
+}
+
+extension HTTPAnswer {
+    /// The code of an error, or the status.
+    fileprivate var word: String { json["code"]?.string ?? "\(status)" }
+}
+
+@Suite("Workflows, locks and limits of pull workers", .timeLimit(.minutes(30)))
+struct PullContextTests {
+    private let name = #", "name": "n""#
+
+    /// Two workers with a job each.
+    private func two(_ pull: PullFleet) async throws -> ((PullTestWorker, JSONValue), (PullTestWorker, JSONValue)) {
+        let (one, other) = (try await pull.register("one"), try await pull.register("other"))
+        for key in ["a", "b"] { try await pull.enqueue(key) }
+        return ((one, try await one.claim()), (other, try await other.claim()))
+    }
+
+    @Test("A job fans out, and the job that waits for it reads the results of the children")
+    func workflow() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w")
+            try await pull.enqueue("split")
+            _ = try await pull.web.post(#"{"type": "demo.sum.v1", "key": "sum", "payload": {}, "after": ["demo/split"]}"#)
+            let split = try await worker.claim()
+            let jobs = (10..<22).map { #"{"type": "demo.part.v1", "key": "p\#($0)", "payload": \#($0)}"# }.joined(separator: ",")
+            let children = #", "before": "demo/sum", "jobs": [\#(jobs)]"#
+            for _ in 1...2 { #expect(try await worker.ask("enqueue", split, children).word == "200") }
+            try await worker.send("complete", job: split)
+            #expect(try await worker.ask("enqueue", split, children).word == "stale_token")
+            for _ in 10..<22 {
+                let part = try await worker.claim()
+                try await worker.send("complete", job: part, #", "output": \#(part["payload"]?.text() ?? "")"#)
+            }
+            let sum = try await worker.claim()
+            let all = try await worker.ask("upstream", sum).json
+            #expect(all["jobs"]?.array?.compactMap { $0["output"]?.int } == Array(10..<22) && all["next"] == nil)
+            #expect(try await worker.ask("upstream", sum, #", "job": "demo/p11""#).json["jobs"]?[0]?["output"]?.int == 11)
+            #expect(try await worker.ask("upstream", sum, #", "job": "demo/other""#).word == "invalid")
+        }
+    }
+
+    @Test("A worker's token reaches no other subsystem, no other result and no built-in limit")
+    func grants() async throws {
+        try await PullFleet.use { admin in
+            let pull = PullFleet(web: admin.web, secret: try await admin.web.addToken("narrow", "work:demo"))
+            let ((worker, job), (_, foreign)) = try await two(pull)
+            func child(_ type: String, _ more: String = "") -> String {
+                #", "jobs": [{"type": "\#(type)", "key": "c", "payload": {}\#(more)}]"#
+            }
+            for (verb, members, word) in [
+                ("enqueue", child("gaia.noop.v1"), "missing_grant"),
+                ("enqueue", child("demo.c.v1") + #", "after": ["demo/secret"]"#, "missing_grant"),
+                ("enqueue", child("demo.c.v1", #", "reply_to": "q""#), "missing_grant"),
+                ("enqueue", child("demo.c.v1", #", "delay_ms": 5"#), "invalid"),
+                ("spend", #", "name": "api.all""#, "missing_grant"), ("lock", #", "name": "file/a""#, "missing_grant"),
+                ("permit", #", "name": "subsystem.demo""#, "invalid"), ("lock", #", "name": """#, "invalid"),
+            ] {
+                #expect(try await worker.ask(verb, job, members).word == word, "\(verb)\(members)")
+            }
+            #expect(try await worker.ask("lock", foreign, name).word == "stale_token")
+        }
+    }
+
+    @Test("A lock or a permit ends with its claim, however that ends", arguments: ["lock", "permit"], ["return", "complete", "snooze", "leave"])
+    func holds(verb: String, end: String) async throws {
+        try await PullFleet.use { pull in
+            try await pull.store.setLimit("n", rate: nil, concurrency: 1)
+            let ((one, first), (other, second)) = try await two(pull)
+            let held = try await one.ask("\(verb)?wait=60", first, name)
+            #expect(held.status == 200)
+            #expect(try await one.ask("\(verb)?wait=60", first, name).text == held.text)
+            #expect(try await other.ask(verb, second, name).word == (verb == "lock" ? "lock_busy" : "limit_busy"))
+            async let next = other.ask("\(verb)?wait=60", second, name)
+            switch end {
+            case "return": try await one.ask(verb == "lock" ? "unlock" : "return-permit", first, name)
+            case "leave": try await one.send("leave")
+            default: try await one.send(end, job: first, end == "snooze" ? #", "for_ms": 600000"# : "")
+            }
+            let answer = try await next
+            #expect(answer.status == 200)
+            if verb == "lock" { #expect(answer.json["lock_token"]?.int ?? 0 > held.json["lock_token"]?.int ?? .max) }
+            try await other.send("complete", job: second)
+            for table in ["lock", "lock_waiter", "limit_permit", "pull_hold"] { #expect(try await pull.web.count(table) == 0, "\(table)") }
+        }
+    }
+
+    @Test("A job whose rate is used up waits for it without an attempt or an error", arguments: ["snooze", "fail"])
+    func rate(verb: String) async throws {
+        try await PullFleet.use { pull in
+            try await pull.store.setLimit("n", rate: 0.0001, burst: 2)
+            let ((one, first), (other, second)) = try await two(pull)
+            #expect(try await one.ask("spend", first, name + #", "units": 3"#).word == "invalid")
+            #expect(try await one.ask("spend", first, name + #", "units": 2"#).word == "200")
+            #expect(try await other.ask("spend", second, name).word == "limit_busy")
+            try await pull.store.closeLimits([("n", .seconds(3_600))], reason: "")
+            #expect(try await other.ask("spend", second, name).word == "limit_closed")
+            let members = #", "limit": "n""# + (verb == "fail" ? #", "message": "m""# : "")
+            for _ in 1...2 {
+                #expect(try await other.send(verb, job: second, members).json["jobs"]?[0]?["state"]?.string == "queued")
+            }
+            #expect(try await pull.store.limits().first?.waiting == 1)
+            _ = try await (pull.store.removeLimit("n"), pull.store.openLimit("n"))
+            let again = try await other.claim()
+            #expect(again["id"] == second["id"] && again["attempt"]?.int == 1)
+            #expect(try await pull.store.job(again["key"]?.string ?? "", subsystem: "demo").first?.errors == "[]")
+        }
+    }
+}
