@@ -46,3 +46,20 @@ create table gaia.pull_receipt (
     primary key (key, subsystem, token, worker, epoch)
 );
 create index pull_receipt_age on gaia.pull_receipt (at);
+
+-- The locks and permits that claims hold, and the locks that they wait for: see pull-holds.sql.
+create table gaia.pull_hold (
+    -- For a lock, the number of its request.
+    id bigint generated always as identity primary key,
+    worker bigint not null,
+    epoch integer not null,
+    subsystem text not null,
+    key text not null,
+    token bigint not null,
+    is_permit boolean not null,
+    name text not null,
+    -- It was released while a guarded write still used the lock.
+    is_returned boolean not null default false,
+    unique (worker, epoch, name, is_permit, subsystem, key, token)
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index pull_hold_name on gaia.pull_hold (name);
