@@ -14,6 +14,7 @@ final class PullAPI: WebPart {
     /// Has its own connections, so that slow requests cannot hold up heartbeats.
     private let leases: FleetStore
     private let claims: WaitingClaims
+    private let handlers: ContextAPI
     private let intake: PullIntake
     private let configuration: HTTPConfiguration
     private let settings: PullSettings
@@ -26,6 +27,7 @@ final class PullAPI: WebPart {
         // `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
         let choices = context.settings.features.pullTypes.map { [settings] in ($0.subsystem, $0.choice(settings)) }
+        handlers = ContextAPI(context)
         claims = WaitingClaims(store: store, choices: choices, logger: context.logger)
         intake = PullIntake(
             configuration, worker, features: context.settings.features, store: store, metrics: context.metrics,
@@ -44,7 +46,10 @@ final class PullAPI: WebPart {
         await claiming
     }
 
-    func beginShutdown() { claims.close() }
+    func beginShutdown() {
+ claims.close()
+ handlers.beginShutdown()
+ }
 
     func finish() async {
         intake.stop()
@@ -80,18 +85,28 @@ final class PullAPI: WebPart {
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
+        let contextVerbs = ContextVerb.allCases.map { verb in
+            Route(
+                .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"), query: verb.canWait ? ["wait"] : [],
+                answer: Self.answering { try await self.handlers.perform(verb, worker: Self.worker(of: $0), $0, $1) })
+        }
         let registration = Route(
             .post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
                 "/v1/workers", isCrossOrigin: true,
-                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs)
+                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs + contextVerbs)
         ]
     }
 
     private static let pathAdvice =
         "use /v1/workers/ID/VERB, with the number from the registration and one of "
-        + PullVerb.allCases.map(\.rawValue).joined(separator: ", ")
+        + (PullVerb.allCases.map(\.rawValue) + ContextVerb.allCases.map(\.rawValue)).joined(separator: ", ")
+
+    private static func worker(of call: HTTPCall) throws -> Int64 {
+        guard let id = Int64(call.parameter("worker")), id > 0 else { throw Problem(.notFound, pathAdvice) }
+        return id
+    }
 
     /// Gives a route the credential, which the ledger compares with the worker, and turns its errors into the problems of the pull protocol.
     private static func answering(_ body: @escaping @Sendable (HTTPCall, PullCredential) async throws -> Response)
@@ -114,7 +129,7 @@ final class PullAPI: WebPart {
     }
 
     private func perform(_ verb: PullVerb, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
-        guard let id = Int64(call.parameter("worker")), id > 0 else { throw Problem(.notFound, Self.pathAdvice) }
+        let id = try Self.worker(of: call)
         let body = try DocumentFields(
             RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: ["epoch"] + verb.members)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
@@ -132,10 +147,10 @@ final class PullAPI: WebPart {
         case .claim: return .json(.ok, Array(try await claim(body.request(by: caller), call).utf8))
         case .progress: return try await progress(body, caller)
         case .complete: return try await settle(verb, body, caller, call) { .succeeded(output: try output(of: $0, $1)) }
-        case .fail: return try await settle(verb, body, caller, call) { .failed(try $1.failure()) }
+        case .fail: return try await settle(verb, body, caller, call) { try $1.limitOutcome() ?? .failed($1.failure()) }
         case .snooze:
             return try await settle(verb, body, caller, call) {
-                .snoozed(JobSnooze(for: try $1.required("for_ms", $1.duration)))
+                try $1.limitOutcome() ?? .snoozed(JobSnooze(for: $1.required("for_ms", $1.duration)))
             }
         case .release: return try await settle(verb, body, caller, call) { _, _ in .handedBack }
         }

@@ -22,8 +22,8 @@ package enum PullVerb: String, Sendable, CaseIterable {
         switch self {
         case .progress: ["fraction", "note"]
         case .complete: ["output"]
-        case .fail: ["kind", "code", "message", "retry_after_ms"]
-        case .snooze: ["for_ms", "note"]
+        case .fail: ["kind", "code", "message", "retry_after_ms", "limit", "units"]
+        case .snooze: ["for_ms", "note", "limit", "units"]
         case .release: ["note"]
         case .renew, .claim, .leave: []
         }
@@ -110,19 +110,21 @@ extension DocumentFields {
         let (what, known) = ("a job in '\(verb.rawValue)'", ["id", "token"] + verb.jobMembers)
         return try required("jobs", list).map { json in
             let job = try DocumentFields(json, of: what, known: known)
-            let id = try job.required("id") { try job.string($0) }
-            guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem),
-                Job.flaw(inKey: identity.key) == nil
-            else {
-                throw InvalidJobDocument("'id' must be SUBSYSTEM/KEY, as the claim returned it")
+            let claim = try job.claim()
+            guard seen.insert(claim.identity).inserted else {
+                throw InvalidJobDocument("the job \(claim.identity) is listed twice")
             }
-            guard seen.insert(identity).inserted else {
-                throw InvalidJobDocument("the job \(identity) is listed twice")
-            }
-            return (
-                ClaimID(identity, token: Int64(try job.required("token") { try job.integer($0, 1...1 << 53) })), job
-            )
+            return (claim, job)
         }
+    }
+
+    /// The members `id` and `token`.
+    func claim() throws -> ClaimID {
+        let id = try required("id") { try string($0) }
+        guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem), Job.flaw(inKey: identity.key) == nil else {
+            throw InvalidJobDocument("'id' must be SUBSYSTEM/KEY, as the claim returned it")
+        }
+        return ClaimID(identity, token: Int64(try required("token") { try integer($0, 1...1 << 53) }))
     }
 
     /// A job in `fail`.

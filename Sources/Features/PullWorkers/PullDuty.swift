@@ -31,6 +31,7 @@ final class PullDuty: Duty {
 
     func round(term: Int64) async throws -> Duration {
         try await expireClaims(term: term)
+        try await store.releaseEndedHolds()
         if state.withLock({ $0.tidyAt <= .now }) {
             state.withLock { $0.tidyAt = .now + Self.tidyInterval }
             let workers = Double(try await store.pullWorkerStates().count)

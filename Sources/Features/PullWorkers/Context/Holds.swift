@@ -73,8 +73,8 @@ extension FleetStore {
     /// Releases the locks and permits of claims that have ended.
     package func releaseEndedHolds() async throws { try await pool.execute(SQL.holdsEnd, []) }
 
-    /// The same for one worker, for the transaction that completes its jobs.
-    static func releasingEndedHolds(of owner: WorkerEpoch) -> (PostgresStatement, [PostgresValue]) {
-        (SQL.holdsOfWorkerEnd, owner.values)
+    /// The same for these workers, in the transaction that completes their jobs.
+    static func releasingEndedHolds(of workers: [Int64]) -> (PostgresStatement, [PostgresValue]) {
+        (SQL.holdsOfWorkersEnd, [.int64Array(workers)])
     }
 }

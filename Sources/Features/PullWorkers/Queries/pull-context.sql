@@ -19,10 +19,10 @@ select gaia.release_holds(array(
     select h from gaia.pull_hold h
     where worker = $1 and epoch = $2 and subsystem = $3 and key = $4 and token = $5 and is_permit = $6 and name = $7))::text;
 
--- name: holdsOfWorkerEnd
--- Releases the locks and permits of a worker's claims that have ended. $1 worker, $2 epoch
+-- name: holdsOfWorkersEnd
+-- Releases the locks and permits of claims that have ended. $1 workers
 select gaia.release_holds(array_agg(h))::text from gaia.pull_hold h
-where worker = $1 and epoch = $2 and not gaia.hold_lives(h)
+where worker = any ($1::int8[]) and not gaia.hold_lives(h)
 having count(*) > 0;
 
 -- name: holdsEnd

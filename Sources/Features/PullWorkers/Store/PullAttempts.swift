@@ -217,10 +217,11 @@ extension FleetStore {
         let values =
             Self.values(noted.map { ($0.outcomes[$1].claim, $0.caller.owner, $0.verb) })
             + [.textArray(noted.map { $0.outcomes[$1].note })]
+        let releasing = owned.isEmpty ? [] : [Self.releasingEndedHolds(of: reports.map(\.caller.owner.worker))]
         var store = self
         store.isImpatient = isShared
         let answers = try await store.complete(
-            owned.map(\.completion), worker: "", then: noted.isEmpty ? [] : [(SQL.pullReceipts, values)])
+            owned.map(\.completion), worker: "", then: (noted.isEmpty ? [] : [(SQL.pullReceipts, values)]) + releasing)
         for (one, answer) in zip(owned, answers) {
             guard case .settled(let finishedAt, _, let waiters) = answer else { continue }
             receipts[one.report]?[one.outcome] = .written(

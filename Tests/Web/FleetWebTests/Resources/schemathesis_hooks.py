@@ -55,6 +55,9 @@ def filter_failure(context, failure, case, response):
     is_after_rule = response.status_code == 422 and any(map(response.text.count, after_rules))
     rules = "bytes", "cannot stem", "'vector' and 'model'"
     is_memory_rule = case.path.startswith("/memories") and response.status_code in (400, 422) and any(map(response.text.count, rules))
+    # A job waits either for a time or for a limit, and some names of limits are reserved.
+    if response.status_code == 422 and any(map(response.text.count, ("'limit'", "'for_ms' is missing", "before a job starts"))):
+        return False
     # Priorities and groups need the mode fair, names count bytes, and some options depend on each other.
     order_rules = "needs the mode fair", "the name of a group must be", "cannot be urgent", "at least its quiet time"
     if response.status_code == 422 and any(map(response.text.count, order_rules)):
