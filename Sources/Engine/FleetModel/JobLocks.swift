@@ -75,7 +75,7 @@ package enum LockLimit {
     /// The longest wait. Longer ones are shortened to it.
     package static let waitMax: Duration = .seconds(3_600)
 
-    static func check(_ name: String) throws(LockError) {
+    package static func check(_ name: String) throws(LockError) {
         guard (1...nameBytesMax).contains(name.utf8.count), !name.utf8.contains(0) else {
             throw LockError.invalidName(name)
         }

@@ -20,7 +20,7 @@ public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
     package var subsystem: String { String(Substring(job.utf8.prefix { $0 != UInt8(ascii: "/") })) }
 
     /// Reads the value of `after`.
-    static func list(compact text: Substring.UTF8View) throws(InvalidJobDocument) -> [Upstream] {
+    package static func list(compact text: Substring.UTF8View) throws(InvalidJobDocument) -> [Upstream] {
         let form = #"'after' must be a list such as ["api/a", {"job": "api/b", "always": true}]"#
         guard let elements = JSONSlices.elements(of: text) else { throw InvalidJobDocument(form) }
         guard elements.count <= countMax else {

@@ -47,9 +47,9 @@ final class PullAPI: WebPart {
     }
 
     func beginShutdown() {
- claims.close()
- handlers.beginShutdown()
- }
+        claims.close()
+        handlers.beginShutdown()
+    }
 
     func finish() async {
         intake.stop()

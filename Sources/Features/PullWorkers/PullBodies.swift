@@ -121,7 +121,9 @@ extension DocumentFields {
     /// The members `id` and `token`.
     func claim() throws -> ClaimID {
         let id = try required("id") { try string($0) }
-        guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem), Job.flaw(inKey: identity.key) == nil else {
+        guard let identity = JobIdentity(id), JobType.isSubsystem(identity.subsystem),
+            Job.flaw(inKey: identity.key) == nil
+        else {
             throw InvalidJobDocument("'id' must be SUBSYSTEM/KEY, as the claim returned it")
         }
         return ClaimID(identity, token: Int64(try required("token") { try integer($0, 1...1 << 53) }))

@@ -36,9 +36,11 @@ struct PullContextTests {
         try await PullFleet.use { pull in
             let worker = try await pull.register("w")
             try await pull.enqueue("split")
-            _ = try await pull.web.post(#"{"type": "demo.sum.v1", "key": "sum", "payload": {}, "after": ["demo/split"]}"#)
+            _ = try await pull.web.post(
+                #"{"type": "demo.sum.v1", "key": "sum", "payload": {}, "after": ["demo/split"]}"#)
             let split = try await worker.claim()
-            let jobs = (10..<22).map { #"{"type": "demo.part.v1", "key": "p\#($0)", "payload": \#($0)}"# }.joined(separator: ",")
+            let jobs = (10..<22).map { #"{"type": "demo.part.v1", "key": "p\#($0)", "payload": \#($0)}"# }.joined(
+                separator: ",")
             let children = #", "before": "demo/sum", "jobs": [\#(jobs)]"#
             for _ in 1...2 { #expect(try await worker.ask("enqueue", split, children).word == "200") }
             try await worker.send("complete", job: split)
@@ -50,7 +52,8 @@ struct PullContextTests {
             let sum = try await worker.claim()
             let all = try await worker.ask("upstream", sum).json
             #expect(all["jobs"]?.array?.compactMap { $0["output"]?.int } == Array(10..<22) && all["next"] == nil)
-            #expect(try await worker.ask("upstream", sum, #", "job": "demo/p11""#).json["jobs"]?[0]?["output"]?.int == 11)
+            #expect(
+                try await worker.ask("upstream", sum, #", "job": "demo/p11""#).json["jobs"]?[0]?["output"]?.int == 11)
             #expect(try await worker.ask("upstream", sum, #", "job": "demo/other""#).word == "invalid")
         }
     }
@@ -77,7 +80,9 @@ struct PullContextTests {
         }
     }
 
-    @Test("A lock or a permit ends with its claim, however that ends", arguments: ["lock", "permit"], ["return", "complete", "snooze", "leave"])
+    @Test(
+        "A lock or a permit ends with its claim, however that ends", arguments: ["lock", "permit"],
+        ["return", "complete", "snooze", "leave"])
     func holds(verb: String, end: String) async throws {
         try await PullFleet.use { pull in
             try await pull.store.setLimit("n", rate: nil, concurrency: 1)
@@ -96,7 +101,9 @@ struct PullContextTests {
             #expect(answer.status == 200)
             if verb == "lock" { #expect(answer.json["lock_token"]?.int ?? 0 > held.json["lock_token"]?.int ?? .max) }
             try await other.send("complete", job: second)
-            for table in ["lock", "lock_waiter", "limit_permit", "pull_hold"] { #expect(try await pull.web.count(table) == 0, "\(table)") }
+            for table in ["lock", "lock_waiter", "limit_permit", "pull_hold"] {
+                try await eventually("\(table) to be empty") { try await pull.web.count(table) == 0 }
+            }
         }
     }
 

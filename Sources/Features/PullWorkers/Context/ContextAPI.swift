@@ -172,7 +172,8 @@ final class ContextAPI: Sendable {
         let subsystem = document.job.type.subsystem
         let isGranted = subsystem == request.job.type.subsystem && !isBuiltIn(subsystem)
         return try web.settings.features.admit(
- JobDocument(job: document.job, payload: document.payload, delay: nil, after: after), from: request.call.caller, isGranted: isGranted)
+            JobDocument(job: document.job, payload: document.payload, delay: nil, after: after),
+            from: request.call.caller, isGranted: isGranted)
     }
 
     /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
