@@ -87,7 +87,8 @@ extension LedgerModel {
             return false
         }
         backlog[key]?.state = row.state == .new ? first : .ready
-        backlog[key]?.priority = priority(of: job)
+        let rank = priority(of: job)
+        backlog[key]?.priority = rank
         return row.state == .new && first == .behind
     }
 
