@@ -103,7 +103,7 @@ struct JobGrantTests {
             for path in ["/v1/jobs", "/v1/job-explanations?key=k"] {
                 #expect(try await eve("GET", path).isProblem(403))
             }
-            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#] {
+            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "urgent": true"#, #", "priority": 1"#] {
                 #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
             }
             #expect(try await eve.post(workJSON("spy", "a", #", "after": ["test/for-ada"]"#)).status == 202)

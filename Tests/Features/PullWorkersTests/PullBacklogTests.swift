@@ -114,6 +114,28 @@ struct PullBacklogTests {
         }
     }
 
+    @Test("No worker makes a type repeatable while another relies on the opposite", arguments: [nil, true] as [Bool?])
+    func unrepeatableType(isRepeatable: Bool?) async throws {
+        try await withSubsystem { pull in
+            func worker(_ name: String, isRepeatable: Bool?) async throws -> PullCaller {
+                var entry = PullProfile.TypeEntry("test.work.v1")
+                entry.isRepeatable = isRepeatable
+                return try await pull.worker(name) { [entry] in $0.types = [entry] }
+            }
+            let careful = try await worker("careful", isRepeatable: false)
+            _ = try await worker("other", isRepeatable: isRepeatable)
+            try await pull.offer(["a"])
+            #expect(try await pull.keys(careful) == ["a"])
+            try await pull.expireLease(of: careful)
+            #expect(try await pull.record("a").state == "indeterminate")
+
+            _ = try await worker("later", isRepeatable: isRepeatable)
+            let isStored: Bool = try await pull.value(
+                "select repeatable from gaia.job_type where name = 'test.work.v1'")
+            #expect(isStored)
+        }
+    }
+
     @Test("A cancelled job that must not be repeated is indeterminate if its worker dies, as on a Swift worker")
     func cancelledAndLost() async throws {
         try await withSubsystem(isRepeatable: false) { pull in

@@ -35,10 +35,14 @@ select name from gaia.check_pull_worker($1, $2, $3, $4);
 select id, epoch from gaia.register_pull_worker($1, $2, $3::jsonb, $4::jsonb, $5, $6, $7);
 
 -- name: pullTypes
--- Makes the types of a registration known, like `SQL.rememberTypes`. What it leaves out comes from the subsystem.
+-- Makes the types of a registration known, like `SQL.rememberTypes`. What it leaves out comes from the subsystem. A type
+-- does not become repeatable while a live worker relies on the opposite.
 -- $1 types, $2 summaries, $3 schemas, $4 attempts at most, $5 repeatable
 insert into gaia.job_type as t (name, summary, schema, attempts_max, timeout_ms, repeatable)
-select n.name, n.summary, n.schema, coalesce(n.attempts_max, p.attempts_max), p.claim_limit_ms, p.repeatable and n.repeatable is not false
+select n.name, n.summary, n.schema, coalesce(n.attempts_max, p.attempts_max), p.claim_limit_ms,
+    p.repeatable and n.repeatable is not false and n.name <> all (array(
+        select distinct jsonb_array_elements_text(o.profile -> 'unrepeatable')
+        from gaia.live_pull_worker w cross join lateral (select profile from gaia.pull_worker where worker = w.id offset 0) o))
 from unnest($1::text[], $2::text[], $3::text[], $4::int4[], $5::bool[]) as n (name, summary, schema, attempts_max, repeatable)
 join gaia.pull_subsystem p on p.name = split_part(n.name, '.', 1)
 order by n.name

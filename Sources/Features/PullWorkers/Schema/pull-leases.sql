@@ -222,6 +222,10 @@ begin
     on conflict (worker) do update
     -- The response has all its jobs again.
     set profile = excluded.profile, types = excluded.types, poll = p.poll + 1, resent = gaia.resent_again(p, me.epoch, null);
+    if the_types <> '{}' then
+        -- `SQL.pullTypes` follows, and must see the other workers that have these types.
+        perform pg_advisory_xact_lock(x'47414959'::integer, 0);
+    end if;
     return me;
 end $$;
 
@@ -233,7 +237,8 @@ declare
     crowded text;
     refused text;
 begin
-    select t.name into refused from gaia.job_type t where t.name = any (check_pull_types.repeatable) and not t.repeatable;
+    select t into refused from unnest(check_pull_types.repeatable) t
+    where exists (select from gaia.pull_subsystem p where p.name = split_part(t, '.', 1) and not p.repeatable);
     if found then
         raise exception '% cannot be repeatable, because its subsystem is not; to change that: gaia subsystem set % --repeatable',
             refused, split_part(refused, '.', 1) using errcode = 'GA006';

@@ -57,6 +57,8 @@ package struct PullProfile: Sendable, Encodable {
     package var continues = false
     /// It gets only jobs of these types. Nil for all.
     package var types: [TypeEntry]?
+    /// What the ledger keeps of ``types``: the names of those that it must not repeat.
+    fileprivate var unrepeatable: [String] = []
 
     package init(name: String, host: String, subsystems: [String]) {
         (self.name, self.host, self.subsystems) = (name, host, subsystems)
@@ -163,6 +165,7 @@ extension FleetStore {
         }
         var profile = profile
         let types = profile.types.take() ?? []
+        profile.unrepeatable = types.filter { $0.isRepeatable == false }.map(\.name)
         let schemas = Dictionary(types.map { ($0.name, $0.schema.text) }) { $1 }
         let values: [PostgresValue] = try [
             json(profile), json(schemas), .text(FleetModel.version), .int64(lease.milliseconds),

@@ -81,6 +81,12 @@ extension Features {
                 .forbidden, code: "other_subject", "a user's token sends jobs only for that user; remove 'subject'")
         }
         job.subject = user
+        // Shares apply only within a priority, so one user could take all slots.
+        if caller.confinedUser != nil, job.priority > 0 || job.isUrgent {
+            throw Problem(
+                .forbidden, code: "not_for_users",
+                "a user's jobs cannot go before those of others; remove 'urgent', and use a 'priority' of at most 0")
+        }
         func key(_ given: String) throws -> String {
             let key = caller.ownKey(given)
             guard let flaw = Job.flaw(inKey: key) else { return key }
