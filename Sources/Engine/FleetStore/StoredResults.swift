@@ -9,7 +9,7 @@ package struct DueResult: Sendable {
     package let result: JobResult?
     /// Without its payload. Nil if there is no result, or if its type is invalid.
     package let job: Job?
-    /// It has a row in the backlog that no worker will settle.
+    /// It has a row in the backlog, which perhaps no worker will settle.
     package let isInBacklog: Bool
     package let correlationID, traceparent: String?
     /// The job's own reply queue, and those of its waiters.

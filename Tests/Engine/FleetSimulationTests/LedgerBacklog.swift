@@ -102,7 +102,8 @@ extension LedgerModel {
             guard let oldest = waiting.min(by: { $0.row.position < $1.row.position }), oldest.row.state == .behind,
                 waiting.count == rows.count || mutants.contains(.groupIgnoresFirstJob)
             else { continue }
-            backlog[oldest.key]?.state = .ready
+            let hasFailed = jobs[oldest.key].map { $0.state == .discarded && blocksGroup($0) } ?? false
+            backlog[oldest.key]?.state = hasFailed ? .blocked : .ready
         }
     }
 

@@ -206,7 +206,7 @@ extension LedgerModel {
             let replies = waiters[key].union([job.replyTo].compactMap(\.self))
             return ModelResult(
                 key: key, dueAt: row.dueAt, state: job.state, replies: replies.sorted(),
-                isInBacklog: backlog[key] != nil && backlog[key]?.taker == nil)
+                isInBacklog: backlog[key] != nil)
         }
     }
 

@@ -111,6 +111,120 @@ struct BacklogUpkeepTests {
         }
     }
 
+    @Test("A job that is cancelled while its worker settles it leaves its group")
+    func cancelledWhileSettling() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("retried", "next")
+            try await leader.stage()
+            _ = try await leader.start("retried", by: leader.ledger.worker())
+            try await leader.ledger.pool.script(
+                "update gaia.job set state = 'retrying', not_before = now() + '1 hour' where key = 'retried'")
+            try await leader.ledger.pool.withConnection { worker in
+                try await worker.script(
+                    "begin; select gaia.settle('test', '{retried}', array[taken_at], true) from gaia.backlog where key = 'retried'"
+                )
+                _ = try await leader.store.cancel(Ledger.identity("retried"), reason: "no")
+                let due = try await leader.store.dueResults(atMost: 10, term: leader.term)
+                try await worker.script("commit")
+                try await leader.store.settleEnded(due.filter(\.isInBacklog).map(\.identity), term: leader.term)
+            }
+            #expect(try await leader.rows == ["next ready"])
+        }
+    }
+
+    @Test("A job that is refused before its turn blocks its group, and no worker gets it")
+    func refusedBeforeItsTurn() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("refused", "next")
+            try await leader.ledger.pool.script(
+                """
+                update gaia.job set state = 'discarded', finished_at = now(), not_before = null where key = 'refused';
+                select gaia.settle('test', '{refused}', null, true)
+                """)
+            #expect(try await leader.rows == ["refused blocked", "next new"])
+        }
+    }
+
+    @Test("A debounced job starts although a job that it replaces is committed after its quiet time")
+    func lateCommit() async throws {
+        try await Leader.with { leader in
+            let endQuietTime = "update gaia.backlog set not_before = now() - interval '1 second'"
+            let options = "group_name => 'g', debounce => '1 hour'"
+            try await leader.ledger.pool.withConnection { application in
+                try await application.script("begin; select gaia.enqueue('test.do.v1', '{}', 'late', \(options))")
+                try await leader.enqueue("latest", options: options)
+                try await leader.stage()
+                try await leader.ledger.pool.script("\(endQuietTime); select gaia.wake_backlog('test')")
+                try await application.script("commit")
+            }
+            try await leader.stage()
+            try await leader.ledger.pool.script(endQuietTime)
+            _ = try await leader.start("latest", by: leader.ledger.worker())
+            #expect(try await leader.rows == ["late replaced", "latest taken"])
+        }
+    }
+
+    @Test("Workers are told when a debounced job becomes the first of its group")
+    func debouncedFirst() async throws {
+        try await Leader.with { leader in
+            try await leader.enqueue("first")
+            try await leader.enqueue("debounced", options: "group_name => 'g', debounce => '1 hour'")
+            try await leader.stage()
+            let listener = PostgresListener(
+                configuration: leader.ledger.configuration, channels: [FleetStore.backlogChannel], logger: Ledger.logger
+            )
+            try await withThrowingTaskGroup(of: Void.self) { group in
+                group.addTask { try await listener.run() }
+                var heard = listener.notifications.makeAsyncIterator()
+                #expect(await heard.next() == .reconnected)
+                try await leader.ledger.pool.script(
+                    "select gaia.cancel('test', 'first'); select gaia.settle('test', '{first}', null, true)")
+                #expect(await heard.next() != nil)
+                group.cancelAll()
+            }
+            #expect(try await leader.rows == ["debounced away"])
+        }
+    }
+
+    @Test("The sweep notices a limit that came and went between two rounds, and no pick waits for its removal")
+    func briefLimit() async throws {
+        try await Leader.with { leader in
+            let worker = try await leader.ledger.worker()
+            try await leader.enqueue("a", "b", options: "subject => 'zoe'")
+            try await leader.stage()
+            try await leader.store.sweepBacklog(of: "test", term: leader.term)
+            try await leader.ledger.pool.script("select gaia.limit_set('subject.test.*', 0.0001)")
+            _ = try await leader.start("a", by: leader.ledger.worker("other"))
+            let pick = Pick(subsystem: "test", types: nil, owner: worker, id: "none", wanted: 1)
+            #expect(try await leader.store.pick(pick).jobs.isEmpty)
+            try await leader.ledger.pool.withConnection { application in
+                try await application.script("begin; select gaia.limit_remove('subject.test.*')")
+                try await leader.ledger.pool.script("select from gaia.limit_bucket for update nowait")
+                try await application.script("commit")
+            }
+            try await leader.store.sweepBacklog(of: "test", term: leader.term)
+            _ = try await leader.start("b", by: worker)
+        }
+    }
+
+    @Test("Jobs of a paused type do not use up the limit that others wait for")
+    func pausedAndLimited() async throws {
+        try await Leader.with { leader in
+            try await leader.store.seedBacklog("paused", type: "test.other.v1")
+            try await leader.enqueue("free", options: "priority => 0")
+            try await leader.stage()
+            try await leader.ledger.pool.script(
+                """
+                insert into gaia.limit_rule (name, concurrency) values ('x', 1);
+                insert into gaia.pause (scope) values ('test.other.v1');
+                select gaia.await_limits('test', '{paused,free}', '{x,x}', '{1,1}', '{0,0}');
+                select gaia.forget_waits('test')
+                """)
+            _ = try await leader.start("free", by: leader.ledger.worker())
+            #expect(try await leader.rows == ["paused limited", "free taken"])
+        }
+    }
+
     @Test("A failed job outlasts its retention while it blocks a group, and the group goes on when it is dropped")
     func blocked() async throws {
         try await Leader.with { leader in

@@ -119,7 +119,7 @@ with permit as (
 ), known as (
     select r.name from gaia.limit_rule r
     union select p.name from permit p
-    union select b.name from bucket b where b.used > 0.001
+    union select b.name from bucket b where b.used > 0.001 and exists (select from gaia.limit_rule r where r.name = b.rule)
     union select c.name from gaia.limit_closed c where c.until > clock_timestamp()
     union select w.name from gaia.limit_wait w where exists (select from gaia.backlog b where b.limit_name = w.name and b.state = 'limited')
     union select n.name from running n where exists (select from gaia.limit_rule r where r.name = any (gaia.limit_patterns(n.name)))

@@ -96,7 +96,8 @@ with due as materialized (
 select a.subsystem, a.key, a.due_at, j.type, j.state, j.attempt, j.finished_at, j.output,
     ((j.errors -> -1) - array['at', 'lost'])::text as error, j.correlation_id, j.subject, j.traceparent,
     (extract(epoch from now() - j.finished_at) * 1000)::int8 as age_ms,
-    exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem and b.taken_at is null offset 0) as is_in_backlog,
+    -- Also a taken row: its worker may be settling it right now, without having seen the end of the job.
+    exists (select from gaia.backlog b where b.key = a.key and b.subsystem = a.subsystem offset 0) as is_in_backlog,
     coalesce(w.queues, '{}') as reply_queues, coalesce(w.ids, '{}') as reply_ids
 from due a
 left join lateral (

@@ -144,11 +144,12 @@ begin
 end $$;
 
 -- Makes as many of the jobs that wait for a limit ready as it has room for, and returns their keys. The highest priority comes first,
--- and its subjects take turns.
+-- and its subjects take turns. Jobs of paused types are left out, because they would use up the room of the others.
 create or replace function gaia.release_limited(wait gaia.limit_wait) returns text[]
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
+    paused constant text[] := array(select scope from gaia.pause);
     rule record;
     top smallint;
     room integer := 1000;
@@ -158,8 +159,10 @@ declare
     released record;
 begin
     select priority into top from gaia.backlog
-    where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' order by priority desc limit 1;
-    if not found then
+    where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' and type <> all (paused)
+    order by priority desc limit 1;
+    if not found and not exists (
+        select from gaia.backlog where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited') then
         delete from gaia.limit_wait where name = wait.name and subsystem || '' = wait.subsystem;
         return null;
     end if;
@@ -168,9 +171,12 @@ begin
         room := least(room, rule.concurrency - (
             select count(*) from (values ('ready'), ('taken')) as s (state)
             cross join lateral (
-                select from gaia.backlog where limit_name = wait.name and subsystem = wait.subsystem and state = s.state offset 0) b));
+                select from gaia.backlog
+                where limit_name = wait.name and subsystem = wait.subsystem and state = s.state
+                  and (s.state = 'taken' or type <> all (paused))
+                offset 0) b));
     end if;
-    if rule.closed_until is not null or room <= 0 then
+    if rule.closed_until is not null or room <= 0 or top is null then
         update gaia.limit_wait set opens_at = coalesce(rule.closed_until, moment + interval '1 second')
         where name = wait.name and subsystem || '' = wait.subsystem;
         return null;
@@ -187,10 +193,11 @@ begin
             select coalesce(
                 (select subject from gaia.backlog
                     where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' and priority = top
-                      and subject > t.subject
+                      and subject > t.subject and type <> all (paused)
                     order by subject limit 1),
                 (select subject from gaia.backlog
                     where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' and priority = top
+                      and type <> all (paused)
                     order by subject limit 1)), t.number + 1
             from turn t where t.number < least(room, 100)
         )
@@ -202,6 +209,7 @@ begin
         cross join lateral (
             select key, subject, units, row_number() over (order by turn) as round from gaia.backlog
             where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' and priority = top and subject = s.subject
+              and type <> all (paused)
             order by turn
             limit ceil(room::float8 / cardinality(subjects))
         ) b

@@ -64,7 +64,7 @@ begin
     on conflict do nothing;
 end $$;
 
--- Makes sure that the lanes of these jobs are not empty, if the jobs are ready. Tells the workers.
+-- Makes sure that the lanes of these jobs are not empty, if the jobs are ready. Tells the workers, also of jobs that are away.
 create or replace function gaia.open_lanes(clock gaia.backlog_clock, keys text[]) returns void
 language plpgsql as $$
 begin
@@ -86,9 +86,6 @@ begin
             limit 1
         ) s on true
         on conflict on constraint lane_pkey do update set head = excluded.head where (l.head <= excluded.head) is not true;
-        if not found then
-            return;
-        end if;
     end if;
     perform pg_notify('gaia_backlog', clock.subsystem);
 end $$;
@@ -112,7 +109,17 @@ begin
             select from gaia.backlog
             where group_name = g.name and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced')
             offset 0));
-    update gaia.backlog set state = case when not_before > clock_timestamp() then 'away' else 'ready' end
+    update gaia.backlog b
+    set (state, is_replaceable) = (
+        select case when has_failed then 'blocked' when b.not_before > clock_timestamp() then 'away' else 'ready' end,
+            b.is_replaceable and not has_failed
+        from (
+            -- It was refused before its turn came, and has its result.
+            select coalesce(
+                (select j.state = 'discarded' and not j.group_skips from gaia.job j where j.subsystem = b.subsystem and j.key = b.key),
+                false) as has_failed
+            offset 0
+        ) f)
     where key = any (keys) and subsystem = the_subsystem;
     return keys;
 end $$;
@@ -134,7 +141,9 @@ begin
         window same as (partition by b.group_name, b.type, b.subject)
     )
     update gaia.backlog b
-    set state = case when w.is_latest then b.state else 'replaced' end, is_replaceable = w.is_latest, turn = w.turn, since = w.since,
+    -- The latest job can be ready if an earlier one is committed late. With its new turn it must enter its lane again.
+    set state = case when not w.is_latest then 'replaced' when b.state = 'ready' then 'away' else b.state end,
+        is_replaceable = w.is_latest, turn = w.turn, since = w.since,
         not_before = case when w.is_latest then (
             select least(clock_timestamp() + j.debounce, w.since + j.debounce_max)
             from gaia.job j where j.subsystem = b.subsystem and j.key = b.key) end
@@ -376,7 +385,8 @@ declare
     patience constant interval := '10 seconds';
     hash constant text := md5(
         array(select r::text from gaia.limit_rule r order by name)::text
-        || array(select name from gaia.limit_closed where until > now() order by name)::text);
+        || array(select name from gaia.limit_closed where until > now() order by name)::text
+        || coalesce(pg_sequence_last_value('gaia.limit_removal'), 0));
     clock gaia.backlog_clock;
     stale record;
     blocked record;

@@ -207,7 +207,7 @@ begin
     end if;
     update gaia.job
     set state = 'queued', token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null,
-        not_before = null, progress = null, replayed_at = now(), deadline_at = null,
+        not_before = null, progress = null, replayed_at = now(), deadline_at = null, replaced_by = null,
         payload = coalesce(the_payload, payload),
         payload_hash = sha256(convert_to(coalesce(the_payload, payload), 'UTF8')),
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'replayed', 'code', 'replayed', 'message',

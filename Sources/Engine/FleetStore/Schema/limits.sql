@@ -361,7 +361,9 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     delete from gaia.limit_rule r where r.name = limit_remove.name;
     if not found then return false; end if;
-    delete from gaia.limit_bucket b where b.rule = limit_remove.name;
+    -- gaia.pick must not wait for the caller's transaction, so its buckets are left to retention.
+    delete from gaia.limit_bucket b where b.rule = limit_remove.name and b.name !~ '^(subsystem|type|subject)\.';
+    perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
 end
@@ -397,6 +399,7 @@ declare
 begin
     delete from gaia.limit_closed c where c.name = limit_open.name returning c.until into was;
     if was is null or was <= clock_timestamp() then return false; end if;
+    perform nextval('gaia.limit_removal');
     perform pg_notify('gaia_limit', '');
     return true;
 end

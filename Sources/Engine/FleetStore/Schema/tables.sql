@@ -627,6 +627,9 @@ create table gaia.subject_weight (
     primary key (subject, subsystem)
 );
 
+-- Counts the limits that were removed or opened. So gaia.sweep_backlog notices one that came and went between two of its rounds.
+create sequence gaia.limit_removal;
+
 -- One row for each limit that 'limited' jobs wait for.
 create table gaia.limit_wait (
     subsystem text not null,
