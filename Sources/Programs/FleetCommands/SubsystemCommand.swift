@@ -33,7 +33,7 @@ struct SubsystemCommand: AsyncParsableCommand {
                 return mode
             })
         var mode: SubsystemMode?
-        @Option(help: "For pull workers: the most attempts, unless a job sets its own; at first 10.")
+        @Option(help: "For pull workers: the most attempts, unless a job or its type sets its own; at first 10.")
         var attempts: Int?
         @Option(
             duration: "For pull workers: how long a claim lasts without progress; at first 10m.",

@@ -39,15 +39,16 @@ struct PullContextTests {
             _ = try await pull.web.post(
                 #"{"type": "demo.sum.v1", "key": "sum", "payload": {}, "after": ["demo/split"]}"#)
             let split = try await worker.claim()
-            let jobs = (10..<22).map { #"{"type": "demo.part.v1", "key": "p\#($0)", "payload": \#($0)}"# }.joined(
-                separator: ",")
+            let jobs = (10..<22).map { #"{"type": "demo.part.v1", "key": "p\#($0)", "payload": {"n": \#($0)}}"# }
+                .joined(
+                    separator: ",")
             let children = #", "before": "demo/sum", "jobs": [\#(jobs)]"#
             for _ in 1...2 { #expect(try await worker.ask("enqueue", split, children).word == "200") }
             try await worker.send("complete", job: split)
             #expect(try await worker.ask("enqueue", split, children).word == "stale_token")
             for _ in 10..<22 {
                 let part = try await worker.claim()
-                try await worker.send("complete", job: part, #", "output": \#(part["payload"]?.text() ?? "")"#)
+                try await worker.send("complete", job: part, #", "output": \#(part["payload"]?["n"]?.text() ?? "")"#)
             }
             let sum = try await worker.claim()
             let all = try await worker.ask("upstream", sum).json

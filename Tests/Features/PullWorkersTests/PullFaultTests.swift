@@ -12,7 +12,7 @@ struct PullFaultTests {
     @Test("Each fault has its own cause, and a healthy fleet has none")
     func faults() async throws {
         let declared = SessionsFeature().faults + PullWorkersFeature().faults
-        #expect(declared == [.sessionWaiting], "add the cause of a new fault below")
+        #expect(declared == [.offersStuck, .sessionWaiting], "add the cause of a new fault below")
         let parts = try Features([PullWorkersFeature(), SessionsFeature()]).load([:]).statusParts()
         try await PullLedger.with { pull in
             func found() async throws -> [Fault] {
@@ -20,12 +20,17 @@ struct PullFaultTests {
                 return ProcessRules(snapshot, []).alarms.compactMap(\.fault).filter { declared.contains($0) }
             }
             let ada = try await pull.session("ada")
-            #expect(try await found() == [])
+            try await pull.offer("easy")
+            try await pull.passAffinityWait()
+            #expect(try await found() == [], "an old offer is no fault while somebody can take it")
 
             _ = try await pull.store.renew(ada, lease: .seconds(3_600), question: "Which branch?")
             #expect(try await found() == [.sessionWaiting])
             _ = try await pull.store.renew(ada, lease: .seconds(3_600), question: "")
-            #expect(try await found() == [])
+
+            try await pull.offer("hard", capabilities: ["gpu"])
+            try await pull.passAffinityWait()
+            #expect(try await found() == [.offersStuck])
         }
     }
 }

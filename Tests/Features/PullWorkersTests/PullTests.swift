@@ -199,8 +199,9 @@ struct PullTests {
 
             try await member.stop()
             try await pull.enqueue("between")
+            // The type is still known, and has its own number of attempts.
             try await pull.gaia("subsystem", "set", "demo", "--pull", "--attempts", "7")
-            #expect(try await worker.claim()["max_attempts"]?.int == 7)
+            #expect(try await worker.claim()["max_attempts"]?.int == definition.retry.attemptsMax)
         }
     }
 
