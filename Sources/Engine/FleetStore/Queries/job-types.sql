@@ -5,7 +5,9 @@
 -- follow an upgrade, and also a rollback. See also `SQL.jobTypes`.
 -- $1 subsystems, $2 types, $3 summaries, $4 schemas, $5 attempts at most, $6 timeout of an attempt in ms, $7 repeatable
 with subsystems as (
-    insert into gaia.subsystem (name) select s from unnest($1::text[]) s order by s on conflict do nothing
+    insert into gaia.subsystem (name)
+    select distinct s from unnest($1::text[]) s where not exists (select from gaia.known_subsystem where name = s) order by s
+    on conflict (name) do update set since = now()
 )
 insert into gaia.job_type as t (name, summary, schema, attempts_max, timeout_ms, repeatable)
 select * from unnest($2::text[], $3::text[], $4::text[], $5::int4[], $6::int8[], $7::bool[]) as reported (name)
@@ -19,7 +21,7 @@ where (t.summary, t.schema, t.attempts_max, t.timeout_ms, t.repeatable)
 -- name: knownTypes
 -- The names of all known subsystems and types.
 -- $1 at most, of each
-(select name, false as is_type, mode = 'fair' as is_fair from gaia.subsystem order by name limit $1)
+(select name, false as is_type, mode = 'fair' as is_fair from gaia.known_subsystem order by name limit $1)
 union all
 (select name, true, false from gaia.job_type order by name limit $1);
 

@@ -344,11 +344,16 @@ begin
 end $$;
 revoke execute on function gaia.free_keys from public;
 
+-- The subsystems that have queues.
+create or replace view gaia.known_subsystem as select name, mode from gaia.subsystem where since is not null;
+
 -- The subsystems of a worker are known as soon as it registers, even if it does not report its types.
 create or replace function gaia.note_subsystems() returns trigger
 language plpgsql as $$
 begin
-    insert into gaia.subsystem (name) select s from unnest(new.subsystems) s order by s on conflict do nothing;
+    insert into gaia.subsystem (name)
+    select distinct s from unnest(new.subsystems) s where not exists (select from gaia.known_subsystem where name = s) order by s
+    on conflict (name) do update set since = now();
     return null;
 end
 $$;
@@ -362,7 +367,7 @@ revoke execute on function gaia.note_subsystems from public;
 create or replace function gaia.takes(the_type text) returns boolean
 language sql stable security definer set search_path = pg_catalog, pg_temp as $$
     select exists (select from gaia.job_type t where t.name = the_type)
-        or exists (select from gaia.subsystem s where s.name = split_part(the_type, '.', 1))
+        or exists (select from gaia.known_subsystem s where s.name = split_part(the_type, '.', 1))
         and not exists (select from gaia.job_type t where split_part(t.name, '.', 1) = split_part(the_type, '.', 1))
 $$;
 
@@ -378,7 +383,7 @@ create or replace function gaia.type_refusal(the_type text, out cause text, out 
 language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
 declare
     the_subsystem constant text := split_part(the_type, '.', 1);
-    is_subsystem_known constant boolean := exists (select from gaia.subsystem s where s.name = the_subsystem);
+    is_subsystem_known constant boolean := exists (select from gaia.known_subsystem s where s.name = the_subsystem);
     -- A name that differs in more characters is not a typing error.
     fewest integer := least(3, length(the_type) / 4) + 1;
     closest text;

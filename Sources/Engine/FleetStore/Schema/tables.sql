@@ -226,7 +226,8 @@ create index discarded_job_cause on gaia.discarded_job (fingerprint, at);
 -- A subsystem is a family of types with its own queues.
 create table gaia.subsystem (
     name text primary key,
-    since timestamptz not null default now(),
+    -- Null if a feature has only set its mode, and no process has declared its queues yet.
+    since timestamptz default now(),
     -- Where its jobs wait. 'fifo': in the broker. 'fair': in gaia.backlog.
     mode text not null default 'fifo' check (mode in ('fifo', 'fair')),
     -- Whether remote workers serve it.

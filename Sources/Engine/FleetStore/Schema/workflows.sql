@@ -76,7 +76,8 @@ declare
     unknown text;
 begin
     select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always) into subsystems, keys, flags from gaia.upstreams(after) u;
-    select s into unknown from (select distinct unnest(subsystems)) u (s) where not exists (select from gaia.subsystem where name = s);
+    select s into unknown from (select distinct unnest(subsystems)) u (s)
+    where not exists (select from gaia.known_subsystem where name = s);
     if found then
         raise exception '''after'' names a job of the subsystem ''%'', which does not exist', unknown
             using errcode = 'invalid_parameter_value', hint = 'write SUBSYSTEM/KEY, also if the key contains a slash';

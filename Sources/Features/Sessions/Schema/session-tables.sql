@@ -1,7 +1,7 @@
 -- AI coding sessions: the pull workers of the subsystem 'session'. Triggers keep all tables but gaia.lesson in step with the backlog
 -- and with the registrations: see session-functions.sql.
 
-insert into gaia.subsystem (name, mode, is_remote, has_own_choice) values ('session', 'fair', true, true)
+insert into gaia.subsystem (name, since, mode, is_remote, has_own_choice) values ('session', null, 'fair', true, true)
 on conflict (name) do update set mode = 'fair', is_remote = true, has_own_choice = true;
 insert into gaia.pull_subsystem values ('session', 3, 600000, true);
 
