@@ -147,10 +147,14 @@ final class PullAPI: WebPart {
         case .claim: return .json(.ok, Array(try await claim(body.request(by: caller), call).utf8))
         case .progress: return try await progress(body, caller)
         case .complete: return try await settle(verb, body, caller, call) { .succeeded(output: try output(of: $0, $1)) }
-        case .fail: return try await settle(verb, body, caller, call) { try $1.limitOutcome() ?? .failed($1.failure()) }
+        case .fail:
+            return try await settle(verb, body, caller, call) {
+                try handlers.limitOutcome(of: $0, $1, call.caller) ?? .failed($1.failure())
+            }
         case .snooze:
             return try await settle(verb, body, caller, call) {
-                try $1.limitOutcome() ?? .snoozed(JobSnooze(for: $1.required("for_ms", $1.duration)))
+                try handlers.limitOutcome(of: $0, $1, call.caller)
+                    ?? .snoozed(JobSnooze(for: $1.required("for_ms", $1.duration)))
             }
         case .release: return try await settle(verb, body, caller, call) { _, _ in .handedBack }
         }

@@ -76,6 +76,37 @@ struct PullBacklogTests {
         }
     }
 
+    @Test("If all workers are busy, the one with the fewest jobs drains for a job that must run alone")
+    func drainsForAlone() async throws {
+        try await withSubsystem { pull in
+            try await pull.offer(["a", "b", "c", "suspect"])
+            let (most, fewest) = (try await pull.worker("most"), try await pull.worker("fewest"))
+            #expect(try await pull.keys(most, atMost: 2) == ["a", "b"])
+            let last = try await pull.claim(fewest, atMost: 1).head()
+            for _ in 1...2 { #expect(try await pull.keys(pull.worker("victim")) == ["suspect"]) }
+            try await pull.store.leave(pull.worker("victim"))
+            try await pull.offer(["d", "e"])
+            #expect(try await [pull.keys(fewest), pull.keys(most, atMost: 1)] == [[], ["d"]])
+            try await pull.settle(last, .succeeded(output: "1"), by: fewest)
+            #expect(try await [pull.keys(fewest), pull.keys(most)] == [["suspect"], ["e"]])
+        }
+    }
+
+    @Test("A job that waits for a huge number of units holds up the others only for the burst and a minute")
+    func hugeUnits() async throws {
+        try await withSubsystem { pull in
+            try await pull.store.setLimit("n", rate: 1, burst: 1)
+            try await pull.offer(["greedy"])
+            let worker = try await pull.worker("w")
+            let failure = LimitError.busy(name: "n", retryAfter: .zero, units: 1_000_000_000_000).failure
+            try await pull.settle(pull.claim(worker).head(), .failed(failure), by: worker)
+            try await pull.ledger.pool.script("update gaia.limit_wait set opens_at = now()")
+            #expect(try await pull.keys(worker) == ["greedy"])
+            let soon = "select count(*)::text from gaia.limit_wait where paid_until < now() + interval '62 seconds'"
+            #expect(try await pull.value(soon) == "1")
+        }
+    }
+
     @Test("A worker that keeps releasing a job gets the jobs behind it")
     func released() async throws {
         try await withSubsystem { pull in

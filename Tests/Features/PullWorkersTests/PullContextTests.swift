@@ -77,6 +77,9 @@ struct PullContextTests {
             ] {
                 #expect(try await worker.ask(verb, job, members).word == word, "\(verb)\(members)")
             }
+            for (verb, more) in [("snooze", ""), ("fail", #", "message": "m""#)] {
+                #expect(try await worker.send(verb, job: job, #", "limit": "api.all""# + more).word == "missing_grant")
+            }
             #expect(try await worker.ask("lock", foreign, name).word == "stale_token")
         }
     }

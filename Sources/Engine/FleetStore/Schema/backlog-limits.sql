@@ -207,7 +207,9 @@ begin
         select b.key, b.subject, b.units, row_number() over line as place, sum(b.units) over line - b.units as units_before
         from unnest(subjects) with ordinality as s (subject, number)
         cross join lateral (
-            select key, subject, units, row_number() over (order by turn) as round from gaia.backlog
+            -- A job has only announced its units. So it holds up the others for no longer than a short wait in its slot would.
+            select key, subject, least(units, rule.burst + 60 * rule.rate) as units, row_number() over (order by turn) as round
+            from gaia.backlog
             where limit_name = wait.name and subsystem = wait.subsystem and state = 'limited' and priority = top and subject = s.subject
               and type <> all (paused)
             order by turn

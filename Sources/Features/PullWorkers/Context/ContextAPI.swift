@@ -187,7 +187,7 @@ final class ContextAPI: Sendable {
     /// them directly.
     private func name(_ request: Request, isLimit: Bool) throws -> String {
         let caller = request.call.caller
-        if isBuiltIn(request.job.type.subsystem) || caller.user != nil { try caller.require(.operate) }
+        try requireNames(of: caller, in: request.job.type.subsystem)
         guard isLimit else {
             let name = try request.body.required("name") { try request.body.string($0) }
             do { try LockLimit.check(name) } catch { throw InvalidJobDocument(error.description) }
@@ -195,10 +195,35 @@ final class ContextAPI: Sendable {
             return name
         }
         let name = try request.body.required("name", request.body.limitName)
+        try require(limit: name, of: caller)
+        return name
+    }
+
+    private func requireNames(of caller: Caller, in subsystem: String) throws {
+        if isBuiltIn(subsystem) || caller.user != nil { try caller.require(.operate) }
+    }
+
+    private func require(limit name: String, of caller: Caller) throws {
         if let subsystem = ["api", "network"].first(where: { name.hasPrefix("\($0).") }) {
             try caller.require(Grant("enqueue", subsystem))
         }
-        return name
+    }
+
+    /// For a job in `snooze` or `fail`: the outcome that makes it wait for its `limit`. Nil if it names none.
+    func limitOutcome(of claim: ClaimID, _ job: DocumentFields, _ caller: Caller) throws -> Outcome? {
+        guard let name = try job.limitName("limit") else {
+            if job.json("units") != nil { throw InvalidJobDocument("'units' needs 'limit'") }
+            return nil
+        }
+        try requireNames(of: caller, in: claim.identity.subsystem)
+        try require(limit: name, of: caller)
+        guard job.json("for_ms") == nil, job.json("retry_after_ms") == nil,
+            try job.string("kind") ?? "throttled" == "throttled"
+        else {
+            throw InvalidJobDocument(
+                "with 'limit', the job waits until the limit has room; remove 'for_ms', 'retry_after_ms' and 'kind'")
+        }
+        return .failed(LimitError.busy(name: name, retryAfter: .zero, units: try job.units()).failure)
     }
 
     private func hold(_ request: Request, isPermit: Bool) throws -> Hold {
@@ -290,19 +315,5 @@ extension DocumentFields {
             throw InvalidJobDocument("the fleet applies the limit '\(name)' before a job starts; do not ask for it")
         }
         return name
-    }
-
-    /// For a job in `snooze` or `fail`: the outcome that makes it wait for its `limit`. Nil if it names none.
-    func limitOutcome() throws -> Outcome? {
-        guard let name = try limitName("limit") else {
-            if json("units") != nil { throw InvalidJobDocument("'units' needs 'limit'") }
-            return nil
-        }
-        guard json("for_ms") == nil, json("retry_after_ms") == nil, try string("kind") ?? "throttled" == "throttled"
-        else {
-            throw InvalidJobDocument(
-                "with 'limit', the job waits until the limit has room; remove 'for_ms', 'retry_after_ms' and 'kind'")
-        }
-        return .failed(LimitError.busy(name: name, retryAfter: .zero, units: try units()).failure)
     }
 }

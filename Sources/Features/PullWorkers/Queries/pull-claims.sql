@@ -47,6 +47,8 @@ with free as materialized (
     cross join lateral (select * from gaia.live_pull_worker where id = waiting.id and status = 'ready' offset 0) w
     cross join lateral (select count(*) as jobs, max(priority) as top from gaia.backlog where worker = w.id and epoch = w.epoch) held
     where held.jobs < w.slots and held.top is distinct from 2000
+      and (held.jobs = 0 or w.id <> all (array(
+          select unnest(gaia.reserved_workers(array(select name from gaia.subsystem where is_remote and not has_own_choice))))))
 )
 select case when t.type is null then 1 else (
         select greatest(count(*), 1) from (select from gaia.backlog where subsystem = s.name and state = 'ready' limit $2) b) end as jobs,

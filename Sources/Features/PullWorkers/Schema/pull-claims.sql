@@ -38,20 +38,39 @@ begin
     end if;
 end $$;
 
+-- For each type with a job that must run alone: the worker of that type with the fewest jobs. It gets no more until it has none.
+-- Otherwise the job would never start while all workers are busy.
+create or replace function gaia.reserved_workers(subsystems text[]) returns bigint[]
+language plpgsql stable as $$
+begin
+    return array(
+        select reserved.id
+        from (
+            select s.name, t.type
+            from unnest(subsystems) as s (name), gaia.open_types(s.name) as t (type)
+            cross join lateral (
+                select from gaia.lane
+                where subsystem = s.name and type = t.type and priority = 2000 and head is not null and opens_at is null limit 1
+            ) l
+            offset 0
+        ) alone
+        cross join lateral (
+            select w.id from gaia.live_pull_worker w
+            where w.status = 'ready' and alone.name = any (w.subsystems) and coalesce(alone.type = any (w.types), true)
+              and not exists (select from gaia.pause p where p.scope in ('*', alone.name, alone.type))
+              and (select closed_until from gaia.limit_of('type.' || alone.type)) is null
+            order by (select count(*) from gaia.backlog where worker = w.id and epoch = w.epoch), w.id
+            limit 1
+        ) reserved);
+end $$;
+
 -- Picks the jobs of one subsystem for the requests that still have room. A job that must run alone goes to a worker without jobs, which
 -- then gets no others.
 create or replace function gaia.pick_pulled(
-    the_subsystem text, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[]) returns void
+    the_subsystem text, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[], reserved bigint[])
+    returns void
 language plpgsql as $$
 begin
-    if is_alone and not exists (
-        select from gaia.open_types(the_subsystem) as t (type)
-        cross join lateral (
-            select from gaia.lane
-            where subsystem = the_subsystem and type = t.type and priority = 2000 and head is not null and opens_at is null limit 1
-        ) l) then
-        return;
-    end if;
     perform gaia.pick(
         the_subsystem, types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room),
         case when is_alone then 2000 else -100 end, case when is_alone then 2000 else 1999 end)
@@ -65,6 +84,8 @@ begin
             from gaia.backlog where worker = r.worker and epoch = r.epoch
         ) held
         where the_subsystem = any (w.subsystems) and held.top is distinct from 2000
+          -- The jobs of this request do not count, because a worker without others can fill its slots.
+          and (held.jobs = held.got or r.worker <> all (reserved))
     ) r
     where room > 0
     group by types;
@@ -131,6 +152,7 @@ declare
     begun record;
     subsystems text[];
     turns text[];
+    reserved bigint[];
 begin
     -- The lock on its row allows one claim of a worker at a time.
     perform from (select unnest(workers) as id order by 1) r,
@@ -176,8 +198,11 @@ begin
     -- A round can find only jobs that have ended. The bound keeps the transaction short if thousands have.
     for round in 1..20 loop
         exit when subsystems = '{}' and not has_chosen;
-        perform gaia.pick_pulled(s, true, begun.workers, begun.epochs, begun.requests, begun.wanted) from unnest(turns) s;
-        perform gaia.pick_pulled(s, false, begun.workers, begun.epochs, begun.requests, begun.wanted) from unnest(turns) s;
+        reserved := gaia.reserved_workers(subsystems);
+        if reserved <> '{}' then
+            perform gaia.pick_pulled(s, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved) from unnest(turns) s;
+        end if;
+        perform gaia.pick_pulled(s, false, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved) from unnest(turns) s;
         exit when not gaia.claim_picked(begun.all_workers, begun.all_requests);
     end loop;
     return query
