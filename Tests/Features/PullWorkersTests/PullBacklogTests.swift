@@ -107,6 +107,23 @@ struct PullBacklogTests {
         }
     }
 
+    @Test("Jobs that wait for a limit without a rate start one after the other, without a delay")
+    func withoutRate() async throws {
+        try await withSubsystem { pull in
+            try await pull.store.setLimit("n", rate: nil, concurrency: 1)
+            try await pull.offer(["a", "b"])
+            let worker = try await pull.worker("w")
+            let failure = LimitError.busy(name: "n", retryAfter: .zero).failure
+            for claim in try await pull.claim(worker) { try await pull.settle(claim, .failed(failure), by: worker) }
+            try await pull.ledger.pool.script("update gaia.limit_wait set opens_at = now(), paid_until = now()")
+            for key in ["a", "b"] {
+                let claims = try await pull.claim(worker)
+                #expect(claims.map(\.identity.key) == [key])
+                try await pull.settle(claims.head(), .succeeded(output: "1"), by: worker)
+            }
+        }
+    }
+
     @Test("A worker that keeps releasing a job gets the jobs behind it")
     func released() async throws {
         try await withSubsystem { pull in
