@@ -233,8 +233,9 @@ struct FairModeTests {
     @Test("A picked job that only another release can parse waits for it; one that none can parse is discarded")
     func releases() async throws {
         try await withFleet(workers: 0) { fleet in
+            // A remote worker needs no liveness lock, so the leader does not end its epoch.
             let registration = WorkerRegistration(
-                name: "busy", host: "h", processID: 1, subsystems: ["test"], slots: 1, release: "2",
+                name: "busy", host: "h", processID: 1, subsystems: ["test"], slots: 1, mode: .remote, release: "2",
                 definitions: definitions)
             let owner = try await fleet.store.register(registration, lease: .seconds(3_600))
             let requests = [("large", #"{"number":1000,"text":""}"#), ("invalid", #"{"number":"x"}"#)].map {

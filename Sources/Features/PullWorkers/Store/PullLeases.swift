@@ -57,8 +57,8 @@ package struct PullProfile: Sendable, Encodable {
     package var continues = false
     /// It gets only jobs of these types. Nil for all.
     package var types: [TypeEntry]?
-    /// What the ledger keeps of ``types``: the names of those that it must not repeat.
-    fileprivate var unrepeatable: [String] = []
+    /// What the ledger keeps of ``types``: the names of those that it must not repeat. A client does not send it.
+    fileprivate var unrepeatable: [String]?
 
     package init(name: String, host: String, subsystems: [String]) {
         (self.name, self.host, self.subsystems) = (name, host, subsystems)
