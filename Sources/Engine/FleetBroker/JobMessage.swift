@@ -198,8 +198,10 @@ extension Job {
     ) throws(Rejection) -> Int64? {
         guard let value = headers[name] else { return nil }
         guard case .int(let number) = value, range.contains(number) else {
+            let advice = if case .string = value { "; send it as an integer, not as text" } else { "" }
             throw Rejection(
-                .malformed, "the header \(name) must be a whole number from \(range.lowerBound) to \(range.upperBound)")
+                .malformed,
+                "the header \(name) must be a whole number from \(range.lowerBound) to \(range.upperBound)\(advice)")
         }
         return number
     }

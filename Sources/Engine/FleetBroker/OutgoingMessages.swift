@@ -67,7 +67,7 @@ extension Rejection {
         // The description can quote the payload, so only the sender gets it.
         func body(message: String?) -> [UInt8] {
             CloudEvent.document(source: worker, type: "job.rejected", subject: key) { json in
-                json.member("type", delivery.properties.type ?? delivery.routingKey)
+                json.member("type", delivery.properties.type ?? delivery.routedType)
                 json.member("key", key)
                 json.member("state", "rejected")
                 json.beginObject("error")

@@ -55,6 +55,10 @@ package struct ProcessFailure: Error, CustomStringConvertible {
                 .unavailable,
                 "the broker: \(error); \(RequiredRole.text(for: error) ?? "check amqp.url (GAIA_AMQP_URL)")"
             )
+        // The ledger's own functions raise these two, with messages for people.
+        case let error as PostgresError where error.sqlState == "22023": (status, description) = (.usage, error.advice)
+        case let error as PostgresError where error.sqlState == "54000":
+            (status, description) = (.refused, error.advice)
         case let error as PostgresError where error.concernsData:
             (status, description) = (.refused, "the database rejected a value: \(error)")
         case let error as PostgresError:
@@ -68,6 +72,8 @@ package struct ProcessFailure: Error, CustomStringConvertible {
 }
 
 extension PostgresError {
+    fileprivate var advice: String { hint.map { "\(message); \($0)" } ?? message }
+
     /// Whether a value that we sent caused the error. SQLSTATE 22 is a data exception, 23 a violated constraint, 54 an exceeded
     /// limit.
     fileprivate var concernsData: Bool { ["22", "23", "54"].contains { sqlState?.hasPrefix($0) == true } }

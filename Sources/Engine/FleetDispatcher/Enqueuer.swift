@@ -168,6 +168,14 @@ package struct Enqueuer: Sendable {
     /// Checks the payloads of these types with their own code, and not only against their schemas.
     package func add(_ definitions: [JobDefinition]) { known.add(definitions) }
 
+    /// For jobs that the caller stores itself: for each, why no worker would run it, or nil.
+    package func refusals(of documents: [JobDocument]) async throws -> [String?] {
+        let types = try await known.types(for: Set(documents.map(\.job.type)), toleratesAge: false)
+        return zip(documents, await known.refusals(of: documents)).map { document, flaw in
+            flaw ?? types.refusal(of: document.job.type, suggests: documents.count <= Self.suggestionsMax)?.description
+        }
+    }
+
     private typealias Entry = (line: Int, document: JobDocument)
 
     /// - Parameters:
@@ -261,9 +269,11 @@ package struct Enqueuer: Sendable {
             upstream.formUnion(document.after.lazy.map(\.subsystem))
         }
         let toleratesAge = if case .published = repeats { true } else { false }
+        // The other jobs need the database anyway.
+        let isAnyDirect = jobs.contains { (try? $0.get())?.isDirect == true }
         do {
             let types = try await patiently(until: end) {
-                try await known.types(for: wanted, subsystems: upstream, toleratesAge: toleratesAge)
+                try await known.types(for: wanted, subsystems: upstream, toleratesAge: toleratesAge && isAnyDirect)
             }
             unknownUpstream = upstream.subtracting(types.subsystems)
             let unknown = wanted.filter { !types.accepts($0) }

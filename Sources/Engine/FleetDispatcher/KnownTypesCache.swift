@@ -10,6 +10,8 @@ final class KnownTypesCache: Sendable {
 
     /// How long a removed type can still be accepted.
     static let lifetime: Duration = .seconds(10)
+    /// The lifetime for jobs of a subsystem without known types, whose first worker can register them at any moment.
+    private static let lifetimeWithoutTypes: Duration = .milliseconds(200)
 
     init(store: FleetStore, check: JobCheck) {
         self.store = store
@@ -48,13 +50,15 @@ final class KnownTypesCache: Sendable {
     ///
     /// - Parameter toleratesAge: accept types from the cache however old it is, for requests that must work while the database is
     ///   unreachable.
-    func types(for wanted: some Sequence<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
+    func types(for wanted: some Collection<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
         -> KnownTypes
     {
-        if let (types, readAt) = state.withLock({ $0 }), toleratesAge || .now - readAt < Self.lifetime,
-            wanted.allSatisfy(types.accepts), subsystems.isSubset(of: types.subsystems)
+        if let (types, readAt) = state.withLock({ $0 }), wanted.allSatisfy(types.accepts),
+            subsystems.isSubset(of: types.subsystems)
         {
-            return types
+            let lifetime =
+                wanted.allSatisfy { types.types.contains($0.name) } ? Self.lifetime : Self.lifetimeWithoutTypes
+            if toleratesAge || .now - readAt < lifetime { return types }
         }
         return try await refresh()
     }

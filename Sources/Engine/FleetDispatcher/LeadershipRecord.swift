@@ -178,8 +178,11 @@ package final class LeadershipRecord: Sendable {
                 "dead_jobs", "Discarded and indeterminate jobs that are kept for an operator.",
                 Double(fleet.discardedJobs)
             ),
-            ("workers", "Workers that are running, including remote workers.", Double(fleet.workers)),
-            ("workers_late", "Workers whose lease has expired, except remote workers.", Double(fleet.workersLate)),
+            ("workers", "Workers that are running, including those that pull over HTTP.", Double(fleet.workers)),
+            (
+                "workers_late", "Workers whose lease has expired, except those that pull over HTTP.",
+                Double(fleet.workersLate)
+            ),
             ("schedules", "Schedules that are not paused.", Double(fleet.schedules)),
             ("schedule_late_seconds", "Delay of the schedule that is furthest behind.", fleet.scheduleLateSeconds),
             (

@@ -10,7 +10,7 @@ extension JobExplainer {
             let other = place.replacingKey.map { "\(identity.subsystem)/\($0)" } ?? "a later job"
             return ("replaced", "It was replaced by \(other) in \(group(place)), and gets the result of that job.")
         case .new, .behind: return try await behind(identity, place)
-        case .limited: return limited(place.limit ?? "")
+        case .limited: return try await limited(place.limit ?? "")
         case .taken where job.state == .running:
             return ("due", "The leader or a worker returns it to the backlog.\(try await orphan())")
         case .taken where job.state == .queued:
@@ -42,8 +42,13 @@ extension JobExplainer {
         try await store.leader()?.leads == true ? "" : " There is no leader: start gaia dispatcher."
     }
 
-    private func limited(_ name: String) -> Verdict {
-        ("limited", "It waits for the limit \(shown(name)), without a slot. To see the limits: gaia limit list")
+    private func limited(_ name: String) async throws -> Verdict {
+        let pause = try await store.limitRules().closed.filter { $0.name.covers(limit: name) }.map(\.pause).max()
+        let closed = pause.map { " The limit is closed for another \(Format.span($0 / .seconds(1)))." } ?? ""
+        return (
+            "limited",
+            "It waits for the limit \(shown(name)), without a slot.\(closed) To see the limits: gaia limit list"
+        )
     }
 
     private static func jobs(_ count: Int) -> String {
@@ -86,7 +91,7 @@ extension JobExplainer {
     }
 
     private func ready(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict {
-        if let limit = place.limit, place.isServed { return limited(limit) }
+        if let limit = place.limit, place.isServed { return try await limited(limit) }
         if let verdict = try await verdictOfFeature(identity, job) { return verdict }
         guard place.isServed else {
             return ("no-taker", "It is ready in the backlog, but no live worker runs \(job.type). Start such a worker.")
@@ -106,5 +111,12 @@ extension JobExplainer {
             "\(start) \(who) has \(Self.jobs(place.subjectWaiting)) waiting, and shares the slots with other subjects\(weight): "
                 + "it uses \(Format.count(place.subjectRunning)) of the \(Format.count(place.running)) in use.\(line)"
         )
+    }
+}
+
+extension String {
+    /// Whether this is the name of that limit, or a pattern that matches it.
+    package func covers(limit name: String) -> Bool {
+        hasSuffix(".*") ? name.utf8.starts(with: utf8.dropLast()) : name.utf8.elementsEqual(utf8)
     }
 }

@@ -131,7 +131,7 @@ package struct ProcessRules {
                 : (
                     "no worker serves \(name)",
                     backlog.subsystem.isRemote
-                        ? "start gaia web and a remote worker"
+                        ? "start gaia web and a pull worker"
                         : "start one: gaia worker, or your own service that handles these jobs"
                 )
             // Without any worker, that is the fault.

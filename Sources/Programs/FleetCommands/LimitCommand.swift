@@ -80,7 +80,8 @@ struct LimitCommand: AsyncParsableCommand {
                         ],
                         limits.map { limit in
                             [
-                                limit.name, limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
+                                limit.name + (limit.pattern.map { " (by \($0))" } ?? ""),
+                                limit.rate.map(Self.number) ?? "-", limit.burst.map(Self.number) ?? "-",
                                 limit.concurrency.map { "\($0)" } ?? "-", "\(limit.held)", "\(limit.short)",
                                 Terminal.grouped(limit.waiting), Self.number(limit.used), limit.closedUntil ?? "-",
                                 limit.reason ?? "-",

@@ -55,7 +55,7 @@ struct JobMessageTests {
         let (plain, ordered, group) = ("api.request.v1", "ordered.api.request.v1", AMQPValue.string("g"))
         let cases: [(String, [String: AMQPValue], String)] = [
             (plain, [JobHeader.priority: .int(101)], "from -100 to 100"),
-            (plain, [JobHeader.priority: .string("5")], "from -100 to 100"),
+            (plain, [JobHeader.priority: .string("5")], "as an integer, not as text"),
             (plain, [JobHeader.group: group], "routing key ordered.api.request.v1"),
             ("urgent.api.request.v1", [JobHeader.group: group], "routing key ordered.api.request.v1"),
             (plain, [JobHeader.debounce: .int(5)], "needs a group"),
@@ -290,6 +290,10 @@ struct DeadLetterTests {
         }
         #expect(rejection.notices(delivery(full.message(), flaws: .invalidUTF8), worker: "w").count == 1)
         #expect(rejection.notices(delivery(plain.message()), worker: "w").count == 1)
+        var untyped = full.message()
+        (untyped.routingKey, untyped.properties.type) = ("ordered.api.request.v1", nil)
+        let body = rejection.notices(delivery(untyped), worker: "w")[0].body
+        #expect(try JSONDecoder().decode(Notice.self, from: Data(body)).data.type == "api.request.v1")
         #expect(
             rejection.notices(delivery(AMQPMessage(exchange: "", routingKey: "", body: [])), worker: "w").count == 1)
     }

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetChaos
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -134,7 +135,10 @@ struct OrderedQueueTests {
 
     @Test("Messages that cannot run are dead-lettered with a reason, and their group goes on")
     func refusals() async throws {
-        try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(Recorder())]) { fleet in
+        let work = Work.definition(Recorder())
+        try await TestFleet.use(dispatchers: 0, definitions: [work]) { fleet in
+            // The schema of Work allows any object, so the dispatcher needs its code to check a payload.
+            _ = try await fleet.addDispatcher { $0.jobCheck.add([work]) }
             try await fleet.enqueue([Self.job("g", 0, replyTo: "reply")])
             #expect(try await fleet.mailbox.reply("g-0").outcome == "rejected")
             #expect(DeadLetter(try await fleet.dead(1)[0]).explanation.contains("--mode fair"))

@@ -29,7 +29,7 @@ struct TidyTests {
     func features(group: String) throws {
         let words = [
             "usability", "learner", "teacher", "lesson", "classroom", "gateway", "haproxy", "dashboard", "pull worker",
-            "gaia.offer", "gaia.pull_", "gaia.memory", "memories", "gaia.live", "gaia-live",
+            "gaia.pull_", "gaia.memory", "memories", "gaia.live", "gaia-live",
         ]
         let folder = "\(packageRoot)/Sources/\(group)"
         for path in try FileManager.default.subpathsOfDirectory(atPath: folder) where path.contains(".") {

@@ -192,6 +192,7 @@ struct DashboardTests {
         try await store.failInBacklog("g1")
         try await visitor.open("/backlog", showing: "<b>order")
         try await visitor.sees("acme")
+        try await visitor.sees("broken")
         try await visitor.act("Skip", "was skipped")
         try await visitor.sees("No group is blocked")
     }

@@ -59,6 +59,24 @@ struct PullContextTests {
         }
     }
 
+    @Test("A child with an invalid payload or an unknown type is refused, with all others of its request")
+    func invalidChild() async throws {
+        try await PullFleet.use { pull in
+            let schema = #"{"type": "object", "required": ["name"]}"#
+            let worker = try await pull.register("w", #", "types": [{"name": "demo.greet.v1", "schema": \#(schema)}]"#)
+            try await pull.enqueue("split", payload: #"{"name": "a"}"#)
+            let split = try await worker.claim()
+            let valid = #"{"type": "demo.greet.v1", "key": "valid", "payload": {"name": "b"}}"#
+            for (type, reason) in [("demo.greet.v1", "'name' is missing"), ("demo.other.v1", "no worker has")] {
+                let jobs = #", "jobs": [\#(valid), {"type": "\#(type)", "key": "bad", "payload": {}}]"#
+                let answer = try await worker.ask("enqueue", split, jobs)
+                #expect(answer.word == "invalid" && answer.json["detail"]?.string?.contains(reason) == true)
+            }
+            #expect(try await pull.store.job("valid", subsystem: "demo").isEmpty)
+            #expect(try await worker.ask("enqueue", split, #", "jobs": [\#(valid)]"#).word == "200")
+        }
+    }
+
     @Test("A worker's token reaches no other subsystem, no other result and no built-in limit")
     func grants() async throws {
         try await PullFleet.use { admin in

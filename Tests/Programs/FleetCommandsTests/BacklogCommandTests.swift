@@ -50,8 +50,10 @@ struct BacklogCommandTests {
             try await local("cron remove bell")
             try await remote("subsystem set test --mode fifo", saying: "test has the mode fifo")
 
+            _ = try await store.setWeight(2, of: "acme", in: "demo")
             try await remote("subsystem set demo --mode fifo", status: 65, saying: "--swift --mode fifo")
             try await local("subsystem set demo --pull --mode fifo", status: 64, saying: "need the mode fair")
+            _ = try await store.setWeight(1, of: "acme", in: "demo")
             try await local("subsystem set demo --swift --mode fifo")
             #expect(try await store.subsystemRecords().contains(SubsystemRecord(name: "demo", mode: .fifo)))
             let actions = try await store.actions(atMost: 100).map { "\($0.actor): \($0.verb) \($0.target)" }
@@ -145,7 +147,7 @@ struct BacklogCommandTests {
                 "select gaia.pick('test', null, '{\(worker.worker)}', '{\(worker.epoch)}', '{r}', '{1}')")
             try await expect("high", "taken", "w has picked it")
             try await store.closeLimits([("subject.test.acme", .seconds(3_600))], reason: "")
-            try await expect("a3", "limited", "subject.test.acme")
+            try await expect("a3", "limited", "subject.test.acme, without a slot. The limit is closed for another")
             try await ledger.pool.script("select gaia.await_limits('test', '{b1}', '{smtp}', '{1}', '{1 hour}')")
             try await expect("b1", "limited", "the limit smtp")
 

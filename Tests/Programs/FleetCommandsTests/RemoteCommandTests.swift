@@ -76,6 +76,12 @@ struct RemoteCommandTests {
                     == overHTTP.map { "ada (API): \($0)" } + byCommand.map { "command: \($0)" })
             #expect(actions.allSatisfy { $0.outcome != nil } && actions.count { $0.outcome == "Refused." } == 1)
 
+            let refusal = try await remote("limit set api.all --concurrency 2", status: 64, saying: "no effect")
+            #expect(!refusal.contains("PostgreSQL"))
+            try await remote("limit set api.host.* --rate 2.5")
+            try await remote("limit close api.host.a --for 1h")
+            #expect(try await remote("limit list").contains(/api\.host\.a \(by api\.host\.\*\) +2\.50/))
+
             try await remote("pause test")
             try await remote("resume test.work.v1", status: 66, saying: "to end that: gaia resume test")
             let noScheme = Shell(environment: ["GAIA_URL": "localhost:8080", "GAIA_TOKEN": "a"])

@@ -66,7 +66,7 @@ struct WrongInputTests {
         (["limit", "set", "a b", "--rate", "1"], usage, "'a b'"), (["limit", "set", "a"], usage, "--rate"),
         (["limit", "set", "a", "--rate", "nan"], usage, "nan"),
         (["limit", "set", "a", "--rate", "1e308"], usage, "rate"),
-        (["limit", "set", "a", "--burst", "5"], refused, "rate"),
+        (["limit", "set", "a", "--burst", "5"], usage, "rate"),
         (["limit", "set", "a", "--concurrency", "1e9"], usage, "concurrency"),
         (["limit", "remove", "a"], absent, "'a'"), (["limit", "open", "a"], absent, "'a'"),
         (["limit", "close", "a", "--for", "1e300"], usage, "--for"),

@@ -334,7 +334,7 @@ begin
     if rule.rate is null and rule.concurrency is null then
         raise exception 'the limit ''%'' would have neither a rate nor a concurrency', limit_set.name
             using errcode = 'invalid_parameter_value',
-            hint = 'set one of them, or remove the limit with gaia.limit_remove';
+            hint = 'set one of them, or remove the limit';
     end if;
     if rule.rate is null and limit_set.burst is not null then
         raise exception 'a burst needs a rate, and the limit ''%'' has none', limit_set.name

@@ -21,34 +21,48 @@ extension DashboardPages {
                 "\(Format.capped(view.blockedGroups))", "\(Format.count(view.workers))",
             ]
         }
+        let groups = try await blockedGroups(views)
         return WebPage(
             title: "Backlog", menu: "/backlog", refresh: 5,
             content: """
                 <header><h1>Backlog</h1></header><section>\(totals)</section>
-                \(HTML.section("Blocked groups", blockedGroups(views)))
+                \(HTML.section("Blocked groups", groups))
                 \(HTML.section("Subjects with the most jobs", subjects(views)))
                 """)
     }
 
-    private func blockedGroups(_ views: [BacklogView]) -> HTML {
-        let rows = views.flatMap { view in view.blocked.map { (subsystem: view.subsystem, group: $0) } }
-        return .table(["Group", "Blocked by", "#Since", "#Waiting", ""], rows, empty: "No group is blocked.") { row in
+    private func blockedGroups(_ views: [BacklogView]) async throws -> HTML {
+        var rows: [(subsystem: String, group: BlockedGroup, error: HTML)] = []
+        for view in views {
+            for group in view.blocked {
+                rows.append((view.subsystem, group, try await lastError(of: group, in: view.subsystem)))
+            }
+        }
+        return .table(["Group", "Blocked by", "Error", "#Since", "#Waiting", ""], rows, empty: "No group is blocked.") {
+            row in
             let id = "\(row.subsystem)/\(row.group.key)"
             let replay = button("Replay", "replay", ["id": id, "token": String(row.group.token)])
             let name: HTML? = settings.hides(row.subsystem) ? nil : row.group.group.map { "<b>\($0, max: 200)</b>" }
             return [
                 name ?? .concealed,
                 "<a href='\(address("/job", ["id": id]))'>\(id, max: 250)</a> \(HTML.state(row.group.state))",
-                .time(row.group.since), "\(Format.capped(row.group.waiting))",
+                row.error, .time(row.group.since), "\(Format.capped(row.group.waiting))",
                 "\(if: row.group.state == JobState.discarded.rawValue, replay)\(button("Skip", "skip", ["id": id]))",
             ]
         }
     }
 
+    private func lastError(of group: BlockedGroup, in subsystem: String) async throws -> HTML {
+        if group.group == nil { return .concealed }
+        guard let job = try await store.job(group.key, subsystem: subsystem).first else { return "" }
+        let message = RawJSON(unchecked: job.errors).elements?.last?["message"]?.string
+        return content(message ?? "", of: job.type, max: 160)
+    }
+
     private func subjects(_ views: [BacklogView]) -> HTML {
         let rows = views.filter { !settings.hides($0.subsystem) }.flatMap { view in
             (view.subjects ?? []).map { (subsystem: view.subsystem, jobs: $0) }
-        }
+        }.sorted { $0.jobs.waiting + $0.jobs.running > $1.jobs.waiting + $1.jobs.running }
         return .table(
             ["Subject", "Subsystem", "#Waiting", "#Oldest", "#Running", "#Weight"], rows,
             empty: "No subject that you can see has jobs."

@@ -6,7 +6,7 @@ import FleetStore
 
 extension DashboardPages {
     func limitsPage() async throws -> WebPage {
-        let limits = try await store.limits()
+        let limits = try await ListLimits().perform(in: operations).limits
         let table = HTML.table(
             ["Limit", "Permits", "#Waiting", "#Used/s", "#Rate/s", "#Burst", ""], limits.filter { matches($0.name) },
             empty: "No limits found."
@@ -16,9 +16,10 @@ extension DashboardPages {
                 " \(HTML.badge("closed", .warning))<small>\(limit.reason ?? "", max: 200) · opens \(HTML.time($0))</small>"
             }
             let warning: HTML? = limit.warning.map { "<small>\($0, max: 400)</small>" }
-            let isRule = limit.rate != nil || limit.concurrency != nil
+            let pattern: HTML? = limit.pattern.map { "<small>limited by \($0, max: 200)</small>" }
+            let isRule = pattern == nil && (limit.rate != nil || limit.concurrency != nil)
             return [
-                "<b>\(limit.name, max: 200)</b>\(closed ?? "")\(warning ?? "")",
+                "<b>\(limit.name, max: 200)</b>\(closed ?? "")\(pattern ?? "")\(warning ?? "")",
                 limit.concurrency.map { .meter(limit.held, of: $0) } ?? "\(limit.held)",
                 "\(limit.short + limit.waiting)", "\(Format.rate(limit.used))", "\(Self.exact(limit.rate))",
                 "\(Self.exact(limit.burst))",

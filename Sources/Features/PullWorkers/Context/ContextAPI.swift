@@ -1,3 +1,4 @@
+import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStore
@@ -142,6 +143,10 @@ final class ContextAPI: Sendable {
         // With a user's token, the keys in it have got the user's prefix.
         let after = children.first?.after ?? []
         if let flaw = after.flaw(for: children.map(\.job)) { throw InvalidJobDocument("no job was enqueued: \(flaw)") }
+        let refusals = try await retryingOnce { try await web.enqueuer.refusals(of: children) }
+        for case (let child, let refusal?) in zip(children, refusals) {
+            throw PullRefusal(.invalid, "no job was enqueued: \(child.job.identity): \(refusal)")
+        }
         try await LedgerWorkflows(store: web.store).enqueue(
             children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
             always: always,

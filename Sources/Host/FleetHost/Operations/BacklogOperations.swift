@@ -27,12 +27,12 @@ package struct SetMode: FleetOperation {
             throw Problem(.unprocessableContent, "the mode must be fair or fifo")
         }
         let current = try await context.subsystem(subsystem)
-        if wanted == .fifo { try await refuseIfFairIsNeeded(context.store) }
+        if wanted == .fifo, !current.isRemote { try await refuseIfFairIsNeeded(context.store) }
         guard try await context.store.setMode(wanted, of: subsystem) else {
             throw Problem(
                 .conflict,
-                "remote workers serve \(subsystem), and they need the mode fair; "
-                    + "to take it from them: gaia subsystem set \(subsystem) --swift --mode fifo")
+                "the workers of \(subsystem) pull its jobs over HTTP, which needs the mode fair; "
+                    + "to give it to Swift workers: gaia subsystem set \(subsystem) --swift --mode fifo")
         }
         return Answer(subsystem: subsystem, mode: mode, changed: current.mode != wanted)
     }

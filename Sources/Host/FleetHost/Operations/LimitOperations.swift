@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStatus
 import FleetStore
 import FleetWeb
 import HTTPTypes
@@ -6,6 +7,8 @@ import HTTPTypes
 /// A limit, or a name that is closed or in use.
 package struct LimitView: Codable, Sendable {
     package let name: String
+    /// The pattern whose rate, burst and concurrency apply, if the name has none of its own.
+    package let pattern: String?
     package let rate, burst: Double?
     package let concurrency: Int?
     package let held, short, waiting: Int
@@ -13,17 +16,25 @@ package struct LimitView: Codable, Sendable {
     package let closedUntil, reason, warning: String?
 
     private enum CodingKeys: String, CodingKey {
-        case name, rate, burst, concurrency, held, short, waiting, reason, warning
+        case name, pattern, rate, burst, concurrency, held, short, waiting, reason, warning
         case used = "used_per_second"
         case closedUntil = "closed_until"
     }
 
-    fileprivate init(_ record: LimitRecord) {
-        (name, rate, burst, concurrency) = (record.name, record.rate, record.burst, record.concurrency)
+    fileprivate init(_ record: LimitRecord, patterns: [LimitRecord]) {
+        let matches = record.isRule ? [] : patterns.filter { $0.name.covers(limit: record.name) }
+        let inherited = matches.max { $0.name.utf8.count < $1.name.utf8.count }
+        let rule = inherited ?? record
+        (name, pattern) = (record.name, inherited?.name)
+        (rate, burst, concurrency) = (rule.rate, rule.burst, rule.concurrency)
         (held, short, used) = (record.held, record.short, record.used)
         (closedUntil, reason) = (record.closedUntil, record.reason)
         (waiting, warning) = (record.waiting, record.warning)
     }
+}
+
+extension LimitRecord {
+    fileprivate var isRule: Bool { rate != nil || concurrency != nil }
 }
 
 package struct ListLimits: FleetOperation {
@@ -39,7 +50,10 @@ package struct ListLimits: FleetOperation {
 
     package func run(in context: OperationContext) async throws -> Answer {
         let limits = try await context.store.limits()
-        return Answer(limits: limits.map(LimitView.init), truncated: limits.count == FleetStore.limitsListedMax)
+        let patterns = limits.filter { $0.isRule && $0.name.hasSuffix(".*") }
+        return Answer(
+            limits: limits.map { LimitView($0, patterns: patterns) },
+            truncated: limits.count == FleetStore.limitsListedMax)
     }
 }
 

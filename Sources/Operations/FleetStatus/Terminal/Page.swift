@@ -336,7 +336,7 @@ package struct Page: Sendable {
         "q, Ctrl-C         quit", "",
         "‖       paused; to resume: gaia resume",
         "READY   jobs in the queue and backlog; UNACK: in workers, not yet settled",
-        "        CONS: consumers, or remote workers; by subject: gaia backlog list",
+        "        CONS: consumers, or pull workers; by subject: gaia backlog list",
         "DONE/S  finished jobs per second, including failed ones, over the last 10 s",
         "FAIL/S  jobs that failed for good; RETRY/S: attempts that will be retried",
         "        ≥: some workers do not report, so this is a minimum",
