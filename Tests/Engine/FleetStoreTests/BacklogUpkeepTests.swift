@@ -138,7 +138,7 @@ struct BacklogUpkeepTests {
             try await leader.enqueue("refused", "next")
             try await leader.ledger.pool.script(
                 """
-                update gaia.job set state = 'discarded', finished_at = now(), not_before = null where key = 'refused';
+                update gaia.job set state = 'discarded', finished_at = now(), payload_hash = '' where key = 'refused';
                 select gaia.settle('test', '{refused}', null, true)
                 """)
             #expect(try await leader.rows == ["refused blocked", "next new"])

@@ -238,7 +238,7 @@ struct FairModeTests {
                 name: "busy", host: "h", processID: 1, subsystems: ["test"], slots: 1, mode: .remote, release: "2",
                 definitions: definitions)
             let owner = try await fleet.store.register(registration, lease: .seconds(3_600))
-            let requests = [("large", #"{"number":1000,"text":""}"#), ("invalid", #"{"number":"x"}"#)].map {
+            let requests = [("large", #"{"number":1000,"text":""}"#), ("invalid", "[]")].map {
                 key, payload in
                 ClaimRequest(
                     job: Job(type: Work.type, key: key, payload: [], replyTo: "reply"), payload: payload, attemptsMax: 1
