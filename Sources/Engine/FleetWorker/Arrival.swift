@@ -10,6 +10,17 @@ package enum DeliveryTag: Sendable, Hashable {
 
     package var message: AMQPDeliveryTag? { if case .message(let tag) = self { tag } else { nil } }
     package var backlog: BacklogDelivery? { if case .backlog(let delivery) = self { delivery } else { nil } }
+
+    /// Whether this is a message, and the other delivery is gone: returned, or lost with an earlier connection.
+    // Swift 6.3 crashes when it inlines this.
+    @inline(never)
+    func canReplace(_ other: DeliveryTag?) -> Bool {
+        switch (self, other) {
+        case (.message, nil): true
+        case (.message(let new), .message(let old)?): old.generation < new.generation
+        default: false
+        }
+    }
 }
 
 /// A received job: a parsed delivery for which this worker has a handler. It is a class, because it is passed around a lot, and

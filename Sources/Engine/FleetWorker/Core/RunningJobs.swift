@@ -90,8 +90,7 @@ package struct RunningJobs: Sendable {
         guard let index = entries.index(forKey: arrival.identity) else { return .none }
         let entry = entries.values[index]
         let first = entry.run.arrival
-        guard let tag = arrival.tag.message, entry.tag?.backlog == nil else { return .duplicate }
-        if entry.tag?.message.map({ $0.generation < tag.generation }) ?? true, arrival.delivery.redelivered,
+        if arrival.tag.canReplace(entry.tag), arrival.delivery.redelivered,
             ExactText(first.payload) == ExactText(arrival.payload), first.job.type == arrival.job.type,
             // A repeat that another worker returned is also marked as redelivered. But it expects its own reply.
             first.job.replyTo.map(ExactText.init) == arrival.job.replyTo.map(ExactText.init),
