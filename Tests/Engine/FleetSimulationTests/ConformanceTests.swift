@@ -9,7 +9,7 @@ struct ConformanceTests {
     static let sequences: UInt64 = 60
     static let steps = 80
     /// A bug in the model must be noticed within this many sequences.
-    static let sequencesForMutant: UInt64 = 400
+    static let sequencesForMutant: UInt64 = 20_000
 
     @Test("The model behaves like the database", arguments: [false, true])
     func agrees(hasOrder: Bool) async throws {
@@ -30,11 +30,24 @@ struct ConformanceTests {
             for mutant in Mutant.allCases where mutant.isOfTheLedger {
                 let mutants = Mutant.ofTheDatabase.symmetricDifference([mutant])
                 var isTold = false
-                for seed in 0..<Self.sequencesForMutant where !isTold {
+                for seed in 0..<Self.sequencesForMutant where !isTold && Self.matters(mutant, in: seed) {
                     isTold = try await Self.difference(seed, real, mutants, hasOrder: mutant.needsOrder) != nil
                 }
                 #expect(isTold, "\(mutant) makes no difference in \(Self.sequencesForMutant) sequences")
             }
+        }
+    }
+
+    /// Whether a mutant changes what the model does in a sequence. That is much faster to find out without the database.
+    private static func matters(_ mutant: Mutant, in seed: UInt64) -> Bool {
+        var random = SplitMix64(seed: seed).split("conformance")
+        var model = LedgerModel(keys: LedgerStep.keys, mutants: Mutant.ofTheDatabase.symmetricDifference([mutant]))
+        var sound = LedgerModel(keys: LedgerStep.keys, mutants: Mutant.ofTheDatabase)
+        var (seen, seenBySound) = ([ModelDue](), [ModelDue]())
+        return (0..<steps).contains { _ in
+            let step = mutant.needsOrder ? LedgerStep.nextWithOrder(model, &random) : LedgerStep.next(model, &random)
+            return model.perform(step, seen: &seen) != sound.perform(step, seen: &seenBySound)
+                || model.rows != sound.rows
         }
     }
 

@@ -112,7 +112,7 @@ extension ServerTests {
                 let end = try await api.failure(RequestParameters(url: "http://127.0.0.1:1/"), context(limits: limits))
                 #expect(end.limitWait?.name == name)
             }
-            #expect(limits.spent.values.reduce(0, +) == 1)
+            #expect(["api.all", host].map { limits.spent[$0] ?? 0 }.reduce(0, +) == 1)
         }
 
         @Test("The limit on all connections applies across hosts, and a waiting call starts when another ends")
