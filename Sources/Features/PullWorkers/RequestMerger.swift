@@ -2,15 +2,15 @@ import FleetWeb
 import PostgresClient
 import Synchronization
 
-/// Sends requests that arrive together to the ledger in shared statements, one batch at a time. A request that finds no batch in
-/// progress does not wait. The task of the first request of each batch runs it.
+/// Sends requests that arrive together to the ledger in shared statements, one batch at a time. Under a light load, a request that finds
+/// no batch in progress does not wait. The task of the first request of each batch runs it.
 ///
 /// One request must not harm the others. So a batch waits only a moment for a lock, and if it fails, each request is sent alone.
 final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
     private typealias Waiter = (request: Request, turn: CheckedContinuation<Turn, Never>)
 
     private enum Turn {
-        case run(others: [Waiter])
+        case run
         case answered(Result<Answer, any Error>)
         case alone
     }
@@ -20,7 +20,12 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
     /// Nil while no batch is in progress. The web host bounds the number of requests.
     private let waiting = Mutex<[Waiter]?>(nil)
 
+    /// Until then the load counts as high.
+    private let busyUntil = Mutex(ContinuousClock.now)
+
     private static var batchMax: Int { 32 }
+    /// A statement costs much more than a further request in it. So under load, a batch waits this long for more.
+    private static var linger: Duration { .milliseconds(2) }
 
     /// - Parameter together: answers nil for a request that must be sent alone.
     init(
@@ -37,9 +42,10 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
                 if isFirst { waiting = [] } else { waiting?.append((request, turn)) }
                 return isFirst
             }
-            if isFirst { turn.resume(returning: .run(others: [])) }
+            if isFirst { turn.resume(returning: .run) }
         }
-        if case .run(let others) = turn {
+        if case .run = turn {
+            let others = await gather()
             let turns = await run([request] + others.map(\.request))
             startNextBatch()
             for (other, turn) in zip(others, turns.dropFirst()) { other.turn.resume(returning: turn) }
@@ -66,12 +72,25 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
         error.sqlState == nil && ![.connectionLost, .outcomeUnknown, .decoding].contains(error.kind)
     }
 
-    private func startNextBatch() {
-        let batch = waiting.withLock { waiting in
-            let batch = Array(waiting?.prefix(Self.batchMax) ?? [])
-            if batch.isEmpty { waiting = nil } else { waiting?.removeFirst(batch.count) }
-            return batch
+    /// Takes the other requests of the batch that starts now.
+    private func gather() async -> [Waiter] {
+        // `try?`: a cancelled request must still hand over to the next batch.
+        if busyUntil.withLock({ .now < $0 }) { try? await Task.sleep(for: Self.linger) }
+        let others = waiting.withLock { waiting in
+            let others = Array(waiting?.prefix(Self.batchMax - 1) ?? [])
+            waiting?.removeFirst(others.count)
+            return others
         }
-        batch.first?.turn.resume(returning: .run(others: Array(batch.dropFirst())))
+        if others.count >= 3 { busyUntil.withLock { $0 = .now + Self.linger * 25 } }
+        return others
+    }
+
+    private func startNextBatch() {
+        let first = waiting.withLock { waiting -> Waiter? in
+            if waiting?.isEmpty == false { return waiting?.removeFirst() }
+            waiting = nil
+            return nil
+        }
+        first?.turn.resume(returning: .run)
     }
 }
