@@ -52,7 +52,7 @@ struct BacklogBench: Benchmark {
     }
 
     func measure(_ report: Report) async throws {
-        let few = ["GAIA_WORKER_SLOTS_GAIA": "\(Self.slots)"]
+        let few = ["GAIA_WORKER_SLOTS_GAIA": "\(Self.slots)", "GAIA_WORKER_LEND_SLOTS": "false"]
         for part in only {
             for mode in part == .limit ? [SubsystemMode.fifo, .fair] : [.fair] {
                 try await Lab.run(report, settings: [.modes, .spread, .group].contains(part) ? Lab.manySlots : few) {
