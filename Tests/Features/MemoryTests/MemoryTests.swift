@@ -282,10 +282,9 @@ struct MemoryTests {
             _ = try await client.gaia("limit", "close", "api.host.127.0.0.1", "--for", "1h")
             _ = try await client.web.programs.serve("worker", "worker", client.settings)
             _ = try await client.add("cat")
-            let throttled = PostgresStatement(
-                name: "test", sql: "select from gaia.job where errors::text ~ 'throttled'")
-            try await eventually("the job to be throttled") {
-                try await !client.web.fleet.store.pool.execute(throttled).isEmpty
+            let waiting = PostgresStatement(name: "test", sql: "select from gaia.backlog where state = 'limited'")
+            try await eventually("the job to wait for the limit") {
+                try await !client.web.fleet.store.pool.execute(waiting).isEmpty
             }
             #expect(client.server.requests.value.isEmpty)
         }
