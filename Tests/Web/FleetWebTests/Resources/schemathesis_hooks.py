@@ -66,6 +66,10 @@ def filter_failure(context, failure, case, response):
     control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be", "a subject can have"
     if response.status_code in (400, 422) and any(map(response.text.count, control_rules)):
         return False
+    # What a limit can have depends on its name, and on what it has already.
+    limit_rules = "neither a rate nor a concurrency", "a burst needs a rate", "no effect", "rate must be", "not a valid name of a"
+    if response.status_code == 422 and any(map(response.text.count, limit_rules)):
+        return False
     # The types of a registration must fit its subsystems.
     if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
         return False
