@@ -14,7 +14,7 @@ public struct JobOptions: Sendable, Equatable {
     public var isUrgent: Bool
     /// From -100 to 100; jobs with a higher one start first. Any value but 0 needs the mode `fair` and a running dispatcher.
     public var priority: Int
-    /// The jobs of a group run one at a time, in the order in which they were sent. This needs the mode `fair` and a running
+    /// The jobs of a group run one at a time, in the order that you sent them. This needs the mode `fair` and a running
     /// dispatcher.
     public var group: JobGroup?
     /// The user or group that the job is for.

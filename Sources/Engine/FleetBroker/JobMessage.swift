@@ -160,7 +160,7 @@ extension Job {
     private mutating func readOrder(of delivery: AMQPDelivery) throws(Rejection) {
         let headers = delivery.properties.headers
         let name = try Self.text(JobHeader.group, headers)
-        // The consumers of a subsystem's queue compete, so they cannot tell in which order the jobs arrived.
+        // The consumers of a subsystem's queue compete, so they do not know the order of arrival.
         guard delivery.routingKey.hasPrefix(FleetBroker.orderedPrefix) == (name != nil) else {
             throw Rejection(
                 .malformed,

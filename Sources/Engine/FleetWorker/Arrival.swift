@@ -38,7 +38,7 @@ package final class Arrival: Sendable {
     let delivered = ContinuousClock.now
     /// The metrics of its type.
     let metrics: JobMetrics.OfType
-    /// How long it was in the backlog, or in the broker's queue by the clocks of two machines; nil if that is unknown.
+    /// How long it waited in the backlog or the broker's queue; nil if unknown. Queue time compares the clocks of two machines.
     let queued: Duration?
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected

@@ -145,7 +145,7 @@ struct InvariantChecker {
 
     /// The epochs that their workers have ended in order.
     var leftEpochs: Set<WorkerEpoch> = []
-    /// The keys of the jobs, in the order in which the ledger got them.
+    /// The keys of the jobs, in order of arrival at the ledger.
     var arrivals: [Int] = []
 
     let plans: [JobPlan]

@@ -164,7 +164,7 @@ struct BacklogUpkeepTests {
         }
     }
 
-    @Test("Workers are told when a debounced job becomes the first of its group")
+    @Test("Workers are notified when a debounced job is next in its group")
     func debouncedFirst() async throws {
         try await Leader.with { leader in
             try await leader.enqueue("first")
@@ -257,7 +257,7 @@ struct BacklogUpkeepTests {
         }
     }
 
-    @Test("A job that the worker has given up after a restore runs again before the rest of its group")
+    @Test("A job that its worker releases after a restore runs again before the rest of its group")
     func abandoned() async throws {
         try await Leader.with { leader in
             try await leader.enqueue("first", "next")

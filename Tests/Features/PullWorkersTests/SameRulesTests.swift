@@ -60,7 +60,7 @@ struct JobHistory: Sendable {
 
     private init(isRepeatable: Bool) { self.isRepeatable = isRepeatable }
 
-    /// All histories of up to four events, and those in which up to three attempts end badly.
+    /// All histories of up to four events, and histories with up to three unsuccessful attempts.
     static func all(isRepeatable: Bool) -> [JobHistory] {
         func extend(_ histories: [JobHistory], by events: [Event]) -> [JobHistory] {
             histories.flatMap { history in events.filter(history.allows).map(history.adding) }

@@ -71,7 +71,7 @@ select cardinality(keys) as picked, wait_ms
 from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $7::int4, $8::int4);
 
 -- name: takenJobs
--- The jobs that a request has picked, in the order in which they should start.
+-- The jobs that a request has picked, in starting order.
 -- $1 worker, $2 epoch, $3 request id
 select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
     j.backoff, j.urgent, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
