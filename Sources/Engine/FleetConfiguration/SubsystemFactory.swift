@@ -149,7 +149,7 @@ private struct HandlerDatabase: Subsystem {
     private let logger: Logger
 
     init(_ database: PostgresConfiguration, logger: Logger) {
-        var configuration = FleetStore.keyed(database)
+        var configuration = FleetStore.keyed(database, searchesText: true)
         // With three, the pool keeps one free of any single client.
         configuration.poolSize = 3
         configuration.retriesFirstLogin = true

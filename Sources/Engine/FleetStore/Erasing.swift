@@ -47,7 +47,8 @@ extension FleetStore {
             }
             // Before the last check: its locks wait for transactions that copy a result to replaced jobs.
             try await eraseFromBacklog(person)
-            let left: Int = try await pool.execute(SQL.eraseJobsLeft, [.text(person)]).only().get(0)
+            let answers = try await pool.pipeline([(SQL.bitmapScans, []), (SQL.eraseJobsLeft, [.text(person)])])
+            let left: Int = try answers[1].only().get(0)
             if left == 0 || ContinuousClock.now >= end { return (erased, left) }
             try await Task.sleep(for: Self.erasePause)
         }

@@ -40,7 +40,9 @@ package struct FleetStore: Sendable {
     /// With the default settings the planner sees a batch of hundreds of jobs and a table that was small when it was last
     /// analysed. It joins them with a sequential scan, and keeps that plan while the table grows, so each batch reads all jobs.
     /// With these settings it uses the index and plans once.
-    package static func keyed(_ database: PostgresConfiguration) -> PostgresConfiguration {
+    ///
+    /// - Parameter searchesText: whether statements use GIN indexes, which need bitmap scans.
+    package static func keyed(_ database: PostgresConfiguration, searchesText: Bool = false) -> PostgresConfiguration {
         var keyed = database
         // After an outage, a long pause before the next connection could cost leases that were still valid.
         keyed.backoff.max = min(keyed.backoff.max, max(keyed.backoff.initial, .seconds(1)))
@@ -51,6 +53,9 @@ package struct FleetStore: Sendable {
                 // A table of one row has no useful index, so its scan gets a prohibitive cost. PostgreSQL would then compile a
                 // statement of 1 ms for 100 ms.
                 "jit": "off",
+                // Only a plain index scan marks the entries of deleted rows. A bitmap scan for the jobs of a worker would read all
+                // that it has had since the last vacuum.
+                "enable_bitmapscan": searchesText ? "on" : "off",
             ]
         ) { given, _ in given }
         return keyed

@@ -20,7 +20,7 @@ final class MemoryAPI: WebPart {
         let (settings, http) = (context.settings, context.configuration)
         // Enough for the longest text with all characters escaped, and for the longest vector.
         bodyLimit = BodyLimit(min(256 << 10, http.bodyBytesMax), "; split the text into single facts")
-        var configuration = FleetStore.keyed(http.database)
+        var configuration = FleetStore.keyed(http.database, searchesText: true)
         configuration.applicationName = "\(http.name) memory"
         (configuration.acquireTimeout, configuration.statementTimeout) = (http.backendTimeout, .seconds(30))
         let logger = context.logger

@@ -178,10 +178,11 @@ final class PullAPI: WebPart {
 
     // MARK: Claims
 
+    /// - Parameter first: the answer to its first try, if that was made.
     /// - Returns: the answer as JSON.
-    private func claim(_ request: PullRequest, _ call: HTTPCall) async throws -> String {
+    private func claim(_ request: PullRequest, first: PullAnswer? = nil, _ call: HTTPCall) async throws -> String {
         var request = request
-        var answer = try await claims.claim(request)
+        var answer = if let first { first } else { try await claims.claim(request) }
         if let time = call.wait, answer.jobs.isEmpty, answer.status != "draining" {
             request.poll = answer.poll
             if let later = try await claims.wait(request, atMost: time, call) {
@@ -226,14 +227,16 @@ final class PullAPI: WebPart {
             try DocumentFields($0, of: "'claim'", known: PullVerb.claim.members).request(by: caller)
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
-        let answers = ended.isEmpty ? [] : try await outcomes.end(PullReport(verb, ended, by: caller))
+        let shared = next.flatMap { claims.isOnlyChosen($0) ? nil : $0 }
+        let (answers, first) =
+            ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
         let receipts = zip(ended, answers).map { Receipt(claim: $0.claim, state: $1.state) }
         guard let next else {
             // The worker may wait in another request, and has a free slot now.
             claims.wakeUp.notify()
             return try await response(receipts, caller)
         }
-        return Self.response(receipts, claim: try await claim(next, call))
+        return Self.response(receipts, claim: try await claim(next, first: first, call))
     }
 
     private func output(of claim: ClaimID, _ job: DocumentFields) throws -> String {

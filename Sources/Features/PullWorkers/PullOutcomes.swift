@@ -8,14 +8,24 @@ import Synchronization
 
 /// Ends the attempts of pull workers in the steps of a Swift worker: write the outcome, publish the result, settle the delivery.
 /// If this process dies in between, the leader's sweep does the rest.
+///
+/// Requests that arrive together go through these steps together, and then claim their next jobs together.
 final class PullOutcomes: Sendable {
+    private typealias Request = (report: PullReport, next: PullRequest?)
+
+    private struct Answer {
+        let receipts: [PullReceipt]
+        var unsettled: [PulledDelivery]
+        var next: PullAnswer?
+    }
+
     private let store: FleetStore
     private let publisher: AMQPPublisher
     private let intake: PullIntake
     private let logger: Logger
     private let slow: Duration
-    private let completions: RequestMerger<PullReport, [PullReceipt]>
-    private let settlements: RequestMerger<[PulledDelivery], Void>
+    private let retryAgeMax: Duration
+    private let merger = RequestMerger<Request, Answer>()
     /// Until then the leader publishes the results, because the broker was slow.
     private let bypassedUntil = Mutex(ContinuousClock.now)
     /// The types that have their own metrics, by subsystem.
@@ -26,35 +36,73 @@ final class PullOutcomes: Sendable {
     private static let bypassTime: Duration = .seconds(5)
     /// Producers can use any number of types. Further types of a subsystem are counted as `SUBSYSTEM.any.v1`.
     private static let countedTypesMax = 100
+    /// A request with more jobs gains little from sharing, and would make others wait.
+    private static let sharedJobsMax = 16
 
     init(_ context: WebContext, _ worker: WorkerSettings, intake: PullIntake) {
-        let (store, ageMax) = (context.store, worker.retryAgeMax)
-        (self.store, publisher, logger, slow) = (store, context.publisher, context.logger, worker.slow)
-        self.intake = intake
-        completions = RequestMerger(
-            together: { try await store.complete(together: $0, retryAgeMax: ageMax) },
-            alone: { try await store.complete($0, retryAgeMax: ageMax) })
-        settlements = RequestMerger(
-            together: { batch in
-                try await store.settle(pulled: Array(batch.joined()), isShared: true)
-                return batch.map { _ in () }
-            }, alone: { try await store.settle(pulled: $0) })
+        (store, publisher, logger) = (context.store, context.publisher, context.logger)
+        (slow, retryAgeMax, self.intake) = (worker.slow, worker.retryAgeMax, intake)
     }
 
-    /// - Returns: a receipt for each outcome, in the same order.
-    func end(_ report: PullReport) async throws -> [PullReceipt] {
-        let receipts = try await completions.send(report)
-        let publications = receipts.map(publication)
-        let published = await publish(publications.map { $0.map { $0.required + $0.bestEffort } ?? [] })
+    /// - Parameter next: a claim that can share a statement with others.
+    /// - Returns: a receipt for each outcome, in the same order. And the answer to `next`; nil if the caller must still send it.
+    func end(_ report: PullReport, next: PullRequest?) async throws -> (receipts: [PullReceipt], next: PullAnswer?) {
+        let answer =
+            report.outcomes.count > Self.sharedJobsMax
+            ? try await retryingOnce { try await endAlone((report, next)) }
+            : try await merger.send((report, next), together: endTogether, alone: endAlone)
         do {
-            try await store.answered(zip(publications, published).flatMap { $1 ? $0?.waiters ?? [] : [] })
-            let deliveries = zip(receipts, published).compactMap { $0.delivery(isPublished: $1, verb: report.verb) }
-            if !deliveries.isEmpty { try await settlements.send(deliveries) }
+            if !answer.unsettled.isEmpty { try await retryingOnce { try await store.settle(pulled: answer.unsettled) } }
         } catch {
             logger.warning(
-                "the outcomes of \(receipts.count) jobs are stored, but the leader must settle them: \(error)")
+                "the outcomes of \(answer.receipts.count) jobs are stored, but the leader must settle them: \(error)")
         }
-        return receipts
+        return (answer.receipts, answer.next)
+    }
+
+    private func endAlone(_ request: Request) async throws -> Answer {
+        let receipts = try await store.complete(request.report, retryAgeMax: retryAgeMax)
+        return Answer(receipts: receipts, unsettled: await publish([(receipts, request.report.verb)])[0])
+    }
+
+    private func endTogether(_ requests: [Request]) async throws -> [Answer?] {
+        let receipts = try await store.complete(together: requests.map(\.report), retryAgeMax: retryAgeMax)
+        let deliveries = await publish(zip(receipts, requests).map { ($0 ?? [], $1.report.verb) })
+        var answers = zip(receipts, deliveries).map { own, unsettled in
+            own.map { Answer(receipts: $0, unsettled: unsettled) }
+        }
+        do {
+            try await store.settle(pulled: Array(deliveries.joined()), isShared: true)
+            for index in answers.indices { answers[index]?.unsettled = [] }
+            let claims = answers.indices.compactMap { index in
+                answers[index] == nil ? nil : requests[index].next.map { (index: index, request: $0) }
+            }
+            if claims.isEmpty { return answers }
+            for (claim, answer) in zip(claims, try await store.claim(together: claims.map(\.request))) {
+                answers[claim.index]?.next = answer
+            }
+        } catch {
+            // Each request does the rest alone. The one that has caused the error gets it again.
+            logger.debug("\(requests.count) requests could not share a statement: \(error)")
+        }
+        return answers
+    }
+
+    /// Publishes the results of some requests.
+    ///
+    /// - Returns: for each request, the deliveries to settle.
+    private func publish(_ requests: [(receipts: [PullReceipt], verb: PullVerb)]) async -> [[PulledDelivery]] {
+        let publications = requests.flatMap(\.receipts).map(publication)
+        var published = await publish(messages: publications.map { $0.map { $0.required + $0.bestEffort } ?? [] })[...]
+        do {
+            try await store.answered(zip(publications, published).flatMap { $1 ? $0?.waiters ?? [] : [] })
+        } catch {
+            logger.warning("the leader must answer the repeats of \(publications.count) jobs: \(error)")
+            published = publications.map { _ in false }[...]
+        }
+        return requests.map { receipts, verb in
+            receipts.compactMap { $0.delivery(isPublished: published.removeFirst(), verb: verb) }
+        }
     }
 
     private func publication(_ receipt: PullReceipt) -> Publication? {
@@ -78,7 +126,7 @@ final class PullOutcomes: Sendable {
     }
 
     /// - Returns: for each job, whether the broker has confirmed all its messages.
-    private func publish(_ messages: [[AMQPMessage]]) async -> [Bool] {
+    private func publish(messages: [[AMQPMessage]]) async -> [Bool] {
         let all = Array(messages.joined())
         guard !all.isEmpty, publisher.isOpen, bypassedUntil.withLock({ $0 <= .now }) else {
             return messages.map(\.isEmpty)

@@ -15,27 +15,22 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
         case alone
     }
 
-    private let together: @Sendable ([Request]) async throws -> [Answer?]
-    private let alone: @Sendable (Request) async throws -> Answer
     /// Nil while no batch is in progress. The web host bounds the number of requests.
     private let waiting = Mutex<[Waiter]?>(nil)
 
     /// Until then the load counts as high.
     private let busyUntil = Mutex(ContinuousClock.now)
 
-    private static var batchMax: Int { 32 }
+    private static var batchMax: Int { 64 }
     /// A statement costs much more than a further request in it. So under load, a batch waits this long for more.
     private static var linger: Duration { .milliseconds(2) }
 
+    /// All requests must pass the same closures.
+    ///
     /// - Parameter together: answers nil for a request that must be sent alone.
-    init(
-        together: @escaping @Sendable ([Request]) async throws -> [Answer?],
-        alone: @escaping @Sendable (Request) async throws -> Answer
-    ) {
-        (self.together, self.alone) = (together, alone)
-    }
-
-    func send(_ request: Request) async throws -> Answer {
+    func send(
+        _ request: Request, together: ([Request]) async throws -> [Answer?], alone: (Request) async throws -> Answer
+    ) async throws -> Answer {
         var turn = await withCheckedContinuation { (turn: CheckedContinuation<Turn, Never>) in
             let isFirst = waiting.withLock { waiting in
                 let isFirst = waiting == nil
@@ -46,7 +41,7 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
         }
         if case .run = turn {
             let others = await gather()
-            let turns = await run([request] + others.map(\.request))
+            let turns = await run([request] + others.map(\.request), together)
             startNextBatch()
             for (other, turn) in zip(others, turns.dropFirst()) { other.turn.resume(returning: turn) }
             turn = turns[0]
@@ -55,7 +50,7 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
         return try await retryingOnce { try await alone(request) }
     }
 
-    private func run(_ batch: [Request]) async -> [Turn] {
+    private func run(_ batch: [Request], _ together: ([Request]) async throws -> [Answer?]) async -> [Turn] {
         do {
             return try await together(batch).map { $0.map { .answered(.success($0)) } ?? .alone }
         } catch let error as PostgresError where Self.isOutage(error) && !Task.isCancelled {

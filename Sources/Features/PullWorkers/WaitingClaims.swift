@@ -34,7 +34,8 @@ final class WaitingClaims: Sendable {
 
     private let store: FleetStore
     private let choices: [(subsystem: String, choice: any PullChoice)]
-    private let merger: RequestMerger<PullRequest, PullAnswer>
+    private let merger = RequestMerger<PullRequest, PullAnswer>()
+    private let chosenMerger = RequestMerger<PullRequest, PullAnswer>()
     private let logger: Logger
     private let state = Mutex(State())
     /// Notify it when a waiting claim may succeed.
@@ -47,19 +48,22 @@ final class WaitingClaims: Sendable {
 
     init(store: FleetStore, choices: [(subsystem: String, choice: any PullChoice)], logger: Logger) {
         (self.store, self.choices, self.logger) = (store, choices, logger)
-        merger = RequestMerger(
-            together: { try await store.claim(together: $0) },
-            alone: { try await store.claim($0, choices: choices.map(\.choice)) })
+    }
+
+    /// Whether its grants allow only subsystems with their own choice. Those requests need further statements.
+    func isOnlyChosen(_ request: PullRequest) -> Bool {
+        request.caller.credential.scopes.allSatisfy { scope in
+            choices.contains { $0.subsystem == scope.prefix { $0 != "@" } }
+        }
     }
 
     /// Claims without waiting.
     func claim(_ request: PullRequest) async throws -> PullAnswer {
-        // A choice serves one worker at a time. If the grants allow nothing else, a shared statement need not find that out.
-        let isChosen = request.caller.credential.scopes.allSatisfy { scope in
-            choices.contains { $0.subsystem == scope.prefix { $0 != "@" } }
-        }
-        guard isChosen else { return try await merger.send(request) }
-        return try await retryingOnce { try await store.claim(request, choices: choices.map(\.choice)) }
+        let choices = choices.map(\.choice)
+        let (merger, shared) = isOnlyChosen(request) ? (chosenMerger, choices) : (merger, [])
+        return try await merger.send(
+            request, together: { try await store.claim(together: $0, choices: shared) },
+            alone: { try await store.claim($0, choices: choices) })
     }
 
     var count: Int { state.withLock(\.waiters.count) }

@@ -60,7 +60,7 @@ package final class Site: Pages, Service {
         version = String(
             assets.values.map(\.text).sorted().joined().utf8.reduce(UInt64(0)) { $0 &* 131 &+ UInt64($1) }, radix: 36)
 
-        var database = FleetStore.keyed(http.database)
+        var database = FleetStore.keyed(http.database, searchesText: true)
         database.applicationName = "\(http.name) pages"
         // The statements have optional filters, so the right index depends on the values.
         database.sessionSettings["plan_cache_mode"] = "force_custom_plan"

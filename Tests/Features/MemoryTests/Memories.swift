@@ -63,7 +63,7 @@ struct Memories: Sendable {
 
     private static func withDatabase(_ kind: Database, _ body: (PostgresPool) async throws -> Void) async throws {
         func connect(_ url: String, _ body: (PostgresPool) async throws -> Void) async throws {
-            try await withPool(FleetStore.keyed(PostgresConfiguration(url: url).patient), body)
+            try await withPool(FleetStore.keyed(PostgresConfiguration(url: url).patient, searchesText: true), body)
         }
         guard kind == .pgvector, let prefix = Database.pgvectorPrefix else {
             return try await TestStack.shared().withDatabase { try await connect($0, body) }

@@ -15,7 +15,7 @@ struct BacklogBench: Benchmark {
             modes: no-op jobs from the queue to their results, in the modes fifo and fair.
             flood: one subject has many jobs of 50 ms in the backlog. The time from the publish of another's job to its start.
             shares: the slot time of a subject with jobs of 1 s, and of one with jobs of 50 ms.
-            spread: no-op jobs from the backlog, with one subject, many subjects and many groups.
+            spread: no-op jobs from the backlog, with one subject, some subjects, many subjects and many groups.
             group: no-op jobs of one group.
             broker: the jobs of one subject are still in the queue. The time from the start of the first to that of another's job.
             limit: jobs wait for a rate limit of 50 a second. The time from the publish of a job without a limit to its start.
@@ -112,9 +112,10 @@ struct BacklogBench: Benchmark {
     }
 
     private func measureSpread(_ lab: Lab) async throws {
-        let many = Terminal.grouped(spread)
+        let (some, many) = ((spread + 99) / 100, Terminal.grouped(spread))
         let cases = [
             (name: "1 subject", subject: "'a'", group: "null"),
+            (name: "\(Terminal.grouped(some)) subjects", subject: "'s' || n % \(some)", group: "null"),
             (name: "\(many) subjects", subject: "'s' || n % \(spread)", group: "null"),
             (name: "\(many) groups", subject: "'a'", group: "'g' || n % \(spread)"),
         ]

@@ -26,6 +26,10 @@ select name from gaia.subsystem union select subsystem from gaia.backlog_clock o
 -- $1 subsystem, $2 id, $3 at most
 select gaia.erase_from_backlog($1, $2, $3);
 
+-- name: bitmapScans
+-- Allows them for the rest of this transaction. The index of people needs them.
+select set_config('enable_bitmapscan', 'on', true);
+
 -- name: eraseJobsLeft
 -- $1 id
 select count(*) from gaia.job

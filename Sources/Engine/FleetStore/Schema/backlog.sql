@@ -369,6 +369,8 @@ begin
             from unnest(u.priorities, u.starts, u.ends) as d (priority, started, ended)
             where d.priority = l.priority
         ) t
+        -- A subject whose jobs have all started is not written for a moment of slot time. With many subjects, that is most of them.
+        where l.head is not null or l.opens_at = 'infinity' or abs(t.seconds) >= 0.1 * u.weight
     )
     update gaia.lane l set pass = c.pass, opens_at = nullif(l.opens_at, 'infinity') from charged c where l.ctid = c.row_id;
     if gaia.has_limits(clock.subsystem) then

@@ -200,7 +200,7 @@ $$;
 
 -- Erases a person from some of their jobs, and returns how many. Jobs that another transaction has locked are left out.
 create or replace function gaia.erase_jobs(id text, jobs_max integer) returns integer
-language plpgsql set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set enable_bitmapscan = on set jit = off as $$
 declare
     subsystems text[];
     keys text[];

@@ -100,7 +100,33 @@ declare
     moment constant timestamptz := clock_timestamp();
     -- Some more than are needed, because the passes in the index do not count running jobs.
     lanes_max constant integer := wanted + 16;
+    best gaia.lane[];
+    turns bigint[];
 begin
+    -- A lane without competitors wins all slots. This gives the same result as the statement below, which takes 0.5 ms to start.
+    if cardinality(types) = 1 and not has_limits then
+        best := array(
+            select l from gaia.lane l
+            where subsystem = clock.subsystem and type = types[1] and priority between priority_min and priority_max
+              and head is not null and opens_at is null
+            order by priority desc, pass, head
+            limit 2);
+        if best[1].priority is distinct from best[2].priority and best[1].charged_at between moment - interval '1 second' and moment then
+            select coalesce((array_agg(key))[:wanted], '{}'), array_agg(turn) into keys, turns
+            from (
+                select key, turn from gaia.backlog
+                where subsystem = clock.subsystem and subject = best[1].subject and priority = best[1].priority and type = types[1]
+                  and state = 'ready' and turn >= best[1].head
+                order by turn
+                limit wanted + 1
+            ) b;
+            lowest_pass := greatest(best[1].pass, clock.pass);
+            update gaia.lane set pass = lowest_pass, head = case when type = types[1] then turns[wanted + 1] else head end
+            where subject = best[1].subject and subsystem = clock.subsystem and priority = best[1].priority;
+            return;
+        end if;
+    end if;
+
     with candidate as materialized (
         select *, count(*) over () > 1 or charged_at not between moment - interval '1 second' and moment as is_measured
         from (

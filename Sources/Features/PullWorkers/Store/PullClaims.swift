@@ -33,28 +33,40 @@ extension FleetStore {
     /// - Parameter choices: each takes jobs only if the worker serves its subsystem.
     /// - Throws: ``PullRefusal`` or `PostgresError`.
     package func claim(_ request: PullRequest, choices: [any PullChoice]) async throws -> PullAnswer {
-        let caller = request.caller
-        let check: [PostgresValue] = [
-            request.poll.map { .int64($0) } ?? .null, .int32(Int32(clamping: request.jobsMax)),
-        ]
-        let first =
-            [(SQL.pullClaimCheck, caller.credential.values + caller.owner.values + check)]
-            + choices.map { $0.picking(for: caller.owner, request: request.id, atMost: request.jobsMax) }
+        let first = Self.choosing([request], choices)
         if let answer = try await claim([request], after: first, hasChosen: true)[0] { return answer }
         // Its epoch has ended just now, or it has registered again.
-        try await self.check(caller)
+        try await check(request.caller)
         throw PullRefusal(.superseded, "this worker has registered again since; claim again")
     }
 
     /// Claims jobs for many requests in one transaction.
     ///
+    /// - Parameter choices: with any, a request that is refused fails the whole call.
     /// - Returns: an answer for each; nil if it must be sent alone.
-    package func claim(together requests: [PullRequest]) async throws -> [PullAnswer?] {
+    package func claim(together requests: [PullRequest], choices: [any PullChoice] = []) async throws -> [PullAnswer?] {
         var workers: Set<Int64> = []
         let isFirst = requests.map { workers.insert($0.caller.owner.worker).inserted }
         let distinct = zip(requests, isFirst).filter(\.1).map(\.0)
-        var answers = try await claim(distinct, after: [(SQL.pullShared, [])], hasChosen: false)[...]
+        let first = [(SQL.pullShared, [])] + (choices.isEmpty ? [] : Self.choosing(distinct, choices))
+        var answers = try await claim(distinct, after: first, hasChosen: !choices.isEmpty)[...]
         return isFirst.map { $0 ? answers.removeFirst() : nil }
+    }
+
+    /// The statements that check requests, in the order of their locks, and then let features pick for them.
+    private static func choosing(_ requests: [PullRequest], _ choices: [any PullChoice])
+        -> [(PostgresStatement, [PostgresValue])]
+    {
+        let checks = requests.sorted { $0.caller.owner.worker < $1.caller.owner.worker }.map { request in
+            let own: [PostgresValue] = [
+                request.poll.map { .int64($0) } ?? .null, .int32(Int32(clamping: request.jobsMax)),
+            ]
+            return (SQL.pullClaimCheck, request.caller.credential.values + request.caller.owner.values + own)
+        }
+        return checks
+            + requests.flatMap { request in
+                choices.map { $0.picking(for: request.caller.owner, request: request.id, atMost: request.jobsMax) }
+            }
     }
 
     private func claim(
