@@ -131,8 +131,10 @@ package struct RateLimiter: Limiter {
         _ id: Int64, units: Double, within limit: Duration, now: ContinuousClock.Instant
     ) -> LimitError? {
         let waiter = LimitWaiter(units: units, began: now, deadline: now + limit)
-        // The best case: this worker gets the whole rate and a full burst.
-        let best = (queuedUnits + units - left - (rule.burst ?? 0)) / rate
+        // The best case: this worker gets the whole rate, and a full burst unless its last units are still to come.
+        let missing = queuedUnits + units - left
+        let ahead = end.map { ($0 - now) / .seconds(1) } ?? 0
+        let best = ahead > 0 && missing > 0 ? ahead + missing / rate : (missing - (rule.burst ?? 0)) / rate
         if best > max(0, limit / .seconds(1)) { return .busy(name: name, retryAfter: .seconds(best)) }
         if waiter.isImpatient, !queue.isEmpty || !grants.isEmpty {
             return .busy(name: name, retryAfter: max(.zero, (availableAt(queuedUnits + units) ?? now) - now))
