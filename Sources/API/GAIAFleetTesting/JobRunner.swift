@@ -88,6 +88,7 @@ public struct JobRunner: Sendable {
             case .retry(_, let delay, let spendsAttempt):
                 (attempt, age) = (attempt + (spendsAttempt ? 1 : 0), age + delay)
             case .snooze(let delay): age += delay
+            case .suspend: age = .zero
             case .awaitLimit(let wait):
                 // Limits run in real time, so this pause cannot be skipped.
                 guard settlements.count(where: { $0.state == .queued }) < Self.limitWaitsMax,

@@ -170,7 +170,7 @@ extension Settlement {
             switch self {
             case .retry(_, let delay, _): (.retrying, delay)
             case .snooze(let delay): (.snoozed, delay)
-            case .awaitLimit: (nil, nil)
+            case .awaitLimit, .suspend: (nil, nil)
             case .succeed, .discard, .cancel, .markIndeterminate, .handBack: (JobEvent.Kind(ending: state), nil)
             }
         var events: [AMQPMessage] = []

@@ -23,7 +23,7 @@ package struct SubjectEvent: Sendable {
             case .discard, .markIndeterminate: slow ? [.failed, .slow] : [.failed]
             case .retry: [.retried]
             // Cancelled on request; postponed without an error; or continued by another worker.
-            case .cancel, .snooze, .handBack, .awaitLimit: []
+            case .cancel, .snooze, .suspend, .handBack, .awaitLimit: []
             }
         }
     }

@@ -29,6 +29,8 @@ public struct Job: Sendable, Equatable {
     public var priority = 0
     /// The jobs of a group run one at a time, in the order of their arrival. It needs a subsystem in the mode `fair`.
     public var group: JobGroup?
+    /// The name of the run that the job belongs to. The jobs that it enqueues or calls inherit it.
+    public var run: String?
     /// The name of the program that publishes the job.
     public var producer: String?
 

@@ -6,6 +6,8 @@ package enum Outcome: Sendable {
     case failed(JobFailure)
     /// The handler threw a ``JobSnooze``. Nothing has failed, and no attempt is used.
     case snoozed(JobSnooze)
+    /// The handler has reached a sleep, a signal or a call that is not over. No attempt is used.
+    case suspended
     /// The job was cancelled, and the handler has stopped.
     case cancelled(JobFailure)
     /// The worker returns the job so that another worker can run it. No attempt is used.
@@ -32,6 +34,8 @@ public enum Settlement: Sendable, Equatable {
     case retry(JobFailure, delay: Duration, spendsAttempt: Bool)
     /// The handler threw a ``JobSnooze``. The job runs again after `delay`.
     case snooze(delay: Duration)
+    /// The job waits for a sleep, a signal or a called job. No attempt is used, and it does not age meanwhile.
+    case suspend
     /// The job has failed for good.
     case discard(JobFailure)
     /// The job was cancelled.
@@ -79,6 +83,7 @@ public enum Settlement: Sendable, Equatable {
         switch outcome {
         case .succeeded(let output): self = .succeed(output: output)
         case .handedBack: self = .handBack
+        case .suspended: self = .suspend
         case .cancelled(let failure): self = .cancel(failure)
         case .snoozed(let snooze):
             let delay = bounded(snooze.pause)
@@ -114,7 +119,7 @@ public enum Settlement: Sendable, Equatable {
         switch self {
         case .retry(let failure, _, _), .discard(let failure), .cancel(let failure), .markIndeterminate(let failure):
             failure
-        case .succeed, .snooze, .handBack, .awaitLimit: nil
+        case .succeed, .snooze, .suspend, .handBack, .awaitLimit: nil
         }
     }
 
@@ -123,7 +128,7 @@ public enum Settlement: Sendable, Equatable {
         switch self {
         case .succeed: .succeeded
         case .retry: .retrying
-        case .snooze: .scheduled
+        case .snooze, .suspend: .scheduled
         case .discard: .discarded
         case .cancel: .cancelled
         case .markIndeterminate: .indeterminate

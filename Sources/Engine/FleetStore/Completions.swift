@@ -73,7 +73,7 @@ extension FleetStore {
             [
                 (SQL.complete, Self.completeArguments(completions, subsystems, keys, worker)),
                 (SQL.waiters, [subsystems, keys]),
-            ] + statements + Self.awaitingLimits(completions))
+            ] + statements + Self.suspending(completions) + Self.awaitingLimits(completions))
         var waiters: [JobIdentity: [Waiter]] = [:]
         for row in results[1] {
             let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
@@ -157,6 +157,14 @@ extension FleetStore {
             ])
     }
 
+    /// A hundred years. `gaia.suspend` then makes the job due when its first wait is over.
+    private static let suspensionMilliseconds: Int64 = 36_525 * 86_400_000
+
+    private static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
+        let claims = completions.filter { $0.settlement == .suspend }.map { ClaimID($0.identity, token: $0.token) }
+        return claims.isEmpty ? [] : [(SQL.suspend, claims.values)]
+    }
+
     /// The statement that makes jobs wait for their limits, if any of them does. It must follow the completion, in its transaction.
     package static func awaitingLimits(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
         let waits = completions.compactMap { completion -> (job: JobIdentity, wait: LimitWait)? in
@@ -188,6 +196,7 @@ extension FleetStore {
             case .retry(let error, let pause, let spendsAttempt):
                 (failure, delay, spent) = (error, pause.milliseconds, spendsAttempt)
             case .snooze(let pause): (delay, spent) = (pause.milliseconds, false)
+            case .suspend: (delay, spent) = (Self.suspensionMilliseconds, false)
             case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
             case .handBack, .awaitLimit: spent = false
             }

@@ -31,7 +31,7 @@ package final class JobMetrics: Sendable {
                 switch settlement {
                 case .succeed: .succeeded
                 case .retry: .retried
-                case .snooze: .snoozed
+                case .snooze, .suspend: .snoozed
                 case .discard: .discarded
                 case .cancel: .cancelled
                 case .markIndeterminate: .indeterminate

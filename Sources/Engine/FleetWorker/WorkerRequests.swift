@@ -240,7 +240,7 @@ extension Worker {
             logger.info(
                 "retrying: \(identity) after attempt \(attempt): \(failure.code), in \(seconds) s", metadata: metadata()
             )
-        case .snooze: counters.count { $0.retried += 1 }
+        case .snooze, .suspend: counters.count { $0.retried += 1 }
         case .discard(let failure):
             counters.count { $0.discarded += 1 }
             logger.notice(

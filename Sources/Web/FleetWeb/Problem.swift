@@ -104,13 +104,3 @@ extension PostgresError {
         }
     }
 }
-
-/// Repeats a statement once if its connection was lost. All statements of the HTTP interface can be repeated safely. The pool itself
-/// waits for a connection.
-package func retryingOnce<Value: Sendable>(_ body: () async throws -> Value) async throws -> Value {
-    do {
-        return try await body()
-    } catch let error as PostgresError where error.kind == .connectionLost || error.kind == .outcomeUnknown {
-        return try await body()
-    }
-}

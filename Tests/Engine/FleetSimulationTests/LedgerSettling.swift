@@ -62,7 +62,7 @@ extension LedgerModel {
         if !spendsAttempt(settlement) { row.attempt -= 1 }
         switch settlement {
         case .retry, .discard, .cancel, .markIndeterminate: row.noteError()
-        case .succeed, .snooze, .handBack, .awaitLimit: break
+        case .succeed, .snooze, .suspend, .handBack, .awaitLimit: break
         }
         return row
     }
@@ -77,7 +77,7 @@ extension LedgerModel {
     private func spendsAttempt(_ settlement: Settlement) -> Bool {
         switch settlement {
         case .retry(_, _, let spendsAttempt): spendsAttempt || mutants.contains(.throttleSpendsAttempt)
-        case .snooze, .handBack, .awaitLimit: mutants.contains(.handBackSpendsAttempt)
+        case .snooze, .suspend, .handBack, .awaitLimit: mutants.contains(.handBackSpendsAttempt)
         case .succeed, .discard, .cancel, .markIndeterminate: true
         }
     }

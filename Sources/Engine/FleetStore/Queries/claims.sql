@@ -41,7 +41,7 @@ with arrived as (
       and gaia.backlog_allows(j.subsystem, j.key, j.group_name, $1, $2)
     returning j.subsystem, j.key, j.attempt, j.attempts_max, j.token,
         (extract(epoch from j.deadline_at - now()) * 1000)::int8 as deadline_ms, j.state,
-        (extract(epoch from now() - coalesce(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
+        (extract(epoch from now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
         case when j.state <> 'running' then ((j.errors -> -1) - array['at', 'lost'])::text end as error,
         j.reply_to, j.correlation_id,
         -- xmax is set on a row that was updated.

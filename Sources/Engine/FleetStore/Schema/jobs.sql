@@ -72,22 +72,28 @@ language sql immutable as $$
     select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
 $$;
 
--- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', or the job's next state.
+-- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'step' (a step that must
+-- not be repeated has begun), or the job's next state.
 create or replace function gaia.error_of(
     the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint) returns jsonb
 language sql stable as $$
     select jsonb_build_object(
         'kind', case cause
-            when 'cancelled' then 'cancelled' when 'indeterminate' then 'unsafe'
+            when 'cancelled' then 'cancelled' when 'indeterminate' then 'unsafe' when 'step' then 'unsafe'
             when 'discarded' then 'permanent' when 'deadline' then 'permanent' else 'transient' end,
         'code', case cause
-            when 'cancelled' then 'cancelled' when 'discarded' then 'poison' when 'deadline' then 'deadline' else 'worker-lost' end,
+            when 'cancelled' then 'cancelled' when 'discarded' then 'poison' when 'deadline' then 'deadline'
+            when 'step' then 'step.indeterminate' else 'worker-lost' end,
         'message', case cause
             when 'cancelled' then coalesce(
                 (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
                 'cancelled')
             when 'indeterminate' then
                 'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
+            when 'step' then (
+                select format('the step ''%s'' has begun, has no result, and must not be repeated; decide with: gaia job resolve --step',
+                    min(s.name))
+                from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.state = 'started')
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'
             when 'deadline' then 'the job did not finish before its deadline'
@@ -152,12 +158,13 @@ language sql stable as $$
 $$;
 
 -- The rule for lost workers: a running job after it was taken from its epoch. It is queued, and the attempt does not count. But it ends
--- if it must not be repeated, or if its worker died while it ran alone. A request to cancel it does not change that.
+-- if it or a step that has begun must not be repeated, or if its worker died while it ran alone. A request to cancel it does not change that.
 -- is_own: the epoch lives and claims the job again, because the answer to its claim was lost. So the job has not run.
 create or replace function gaia.without_owner(j gaia.job, is_own boolean) returns gaia.job
 language plpgsql stable as $$
 begin
     j.state := case
+        when j.steps_started > 0 then 'indeterminate'
         when is_own and (j.repeatable or not gaia.may_have_ended(j.token)) then 'queued'
         when not j.repeatable then 'indeterminate'
         when j.alone and not gaia.has_survived(j.worker, j.epoch) then 'discarded'
@@ -166,7 +173,8 @@ begin
         j.crashes := gaia.crashes_of(j);
     end if;
     if j.state <> 'queued' or not (is_own or gaia.has_left(j.worker, j.epoch)) then
-        j.errors := gaia.with_error(j.errors, gaia.error_of(j.subsystem, j.key, j.state, j.attempt, j.worker)
+        j.errors := gaia.with_error(j.errors, gaia.error_of(
+            j.subsystem, j.key, case when j.steps_started > 0 then 'step' else j.state end, j.attempt, j.worker)
             -- For gaia.crashes_of.
             || jsonb_build_object('lost', j.worker || '/' || j.epoch));
     end if;
@@ -218,7 +226,8 @@ begin
 end $$;
 
 -- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
--- cancel it, or if its deadline has passed. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- cancel it, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated without a
+-- result. PostgreSQL inlines this function, so keep it one stable SQL statement.
 create or replace function gaia.claim_of(
     j gaia.job, me bigint, my_epoch integer, is_cancelled boolean, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
 returns table (
@@ -227,7 +236,7 @@ returns table (
     finished_at timestamptz, errors jsonb)
 language sql stable as $$
     select case when has_ended then (free).state when cause = 'cancelled' then cause when cause = 'deadline' then 'discarded'
-            else 'running' end,
+            when cause = 'step' then 'indeterminate' else 'running' end,
         (free).attempt + (not has_ended and cause is null)::integer,
         case j.attempts_max when 0 then type_attempts_max else j.attempts_max end,
         greatest(j.token + 1, lowest_token, case when j.group_name is not null then gaia.group_token(j.subsystem) + 1 end),
@@ -239,7 +248,8 @@ language sql stable as $$
         select *, (free).finished_at is not null as has_ended
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
-                case when is_cancelled then 'cancelled' when j.deadline_at <= now() then 'deadline' end as cause
+                case when j.steps_started > 0 then 'step' when is_cancelled then 'cancelled' when j.deadline_at <= now() then 'deadline' end
+                    as cause
             offset 0
         ) f
     ) f

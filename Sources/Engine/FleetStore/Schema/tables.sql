@@ -111,6 +111,8 @@ create table gaia.job (
     subject text,
     traceparent text,
     producer text,
+    -- The name of its run. Jobs that it enqueues or calls inherit it.
+    run text,
 
     created_at timestamptz not null default now(),
     not_before timestamptz,
@@ -133,6 +135,15 @@ create table gaia.job (
     -- The progress that the handler last reported.
     progress jsonb,
 
+    -- About its rows in gaia.step: the highest number, how many are 'started', and the size of their outputs.
+    steps integer not null default 0,
+    steps_started integer not null default 0,
+    step_bytes bigint not null default 0,
+    -- How often an operator has made it forget steps.
+    step_round integer not null default 0,
+    -- Whether a step of another job has called it.
+    is_called boolean not null default false,
+
     -- Hashes of the people that the payload declares: see erasing.sql.
     people bigint[],
     -- A person was erased from the job. Its payload has changed, so gaia.repeats_erased decides what a repeat is.
@@ -152,8 +163,9 @@ create table gaia.job (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
--- Only jobs that are for people have entries. An attempt changes neither column.
+-- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
 create index job_subject on gaia.job (subject) where subject is not null;
+create index job_run on gaia.job (run) where run is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
 
 -- The member of a type's payload that has the id of a person. With `list`, each entry of that list has the member.
@@ -545,6 +557,54 @@ create table gaia.dead_letter (
     dropped_at timestamptz,
     primary key (subsystem, key)
 );
+
+-- Steps and signals: see steps.sql.
+
+-- A step is found by its name, never by its position. So a deploy can add, remove and reorder steps.
+create table gaia.step (
+    subsystem text not null,
+    key text not null,
+    name text not null,
+    -- The order in which the steps of the job were first written.
+    number integer not null,
+    kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
+    -- 'started': it must not be repeated, and has begun. 'failed': its child has. 'timed-out': no signal came in time.
+    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out')),
+    -- The last attempt that wrote it, and the last one that was told to wait for it.
+    token bigint not null,
+    awaited_by bigint,
+    -- JSON: the result, the payload of the signal, or the output or the error of the child.
+    output text,
+    signal text,
+    child_subsystem text,
+    child_key text,
+    started_at timestamptz not null,
+    until timestamptz,
+    finished_at timestamptz,
+    primary key (key, subsystem, name)
+) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
+create index step_child on gaia.step (child_key) where child_key is not null;
+
+-- A signal stays after it was read, so that a repeat is recognised. Its job need not exist.
+create table gaia.signal (
+    subsystem text not null,
+    key text not null,
+    signal_key text not null,
+    number bigint generated always as identity,
+    name text not null,
+    payload text not null,
+    sent_at timestamptz not null default clock_timestamp(),
+    -- The name of the step that has it.
+    read_by text,
+    primary key (key, subsystem, signal_key)
+);
+
+-- Jobs that the leader must look at, because something has happened that they may wait for.
+create table gaia.wake (
+    id bigint generated always as identity primary key,
+    subsystem text not null,
+    key text not null
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
 -- The backlog: see backlog.sql. No index begins with the subsystem unless a statement needs that. Otherwise a plan that was made
 -- for an empty table can read all rows of a subsystem to find one.

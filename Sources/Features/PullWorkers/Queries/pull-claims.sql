@@ -103,7 +103,7 @@ select coalesce(j.state = 'running', false) as is_owned,
     (select case when b.worker = j.worker and b.epoch = j.epoch then taken_at end from gaia.backlog b
         where b.key = n.key and b.subsystem = n.subsystem) as taken_at,
     j.type, j.attempt, j.attempts_max, j.backoff, j.repeatable, j.reply_to, j.correlation_id, j.subject, j.traceparent,
-    (date_part('epoch', now() - coalesce(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms,
+    (date_part('epoch', now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms,
     (date_part('epoch', now() - j.claimed_at) * 1000)::int8 as ran_ms,
     case when n.verb = 'release' and not j.repeatable then gaia.may_have_ended(n.token) else false end as may_have_run,
     case when n.verb <> 'complete' then (

@@ -1,4 +1,3 @@
-import FleetWeb
 import PostgresClient
 import Synchronization
 
@@ -6,7 +5,7 @@ import Synchronization
 /// no batch in progress does not wait. The task of the first request of each batch runs it.
 ///
 /// One request must not harm the others. So a batch waits only a moment for a lock, and if it fails, each request is sent alone.
-final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
+package final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
     private typealias Waiter = (request: Request, turn: CheckedContinuation<Turn, Never>)
 
     private enum Turn {
@@ -15,7 +14,7 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
         case alone
     }
 
-    /// Nil while no batch is in progress. The web host bounds the number of requests.
+    /// Nil while no batch is in progress. The web host, or the slots of a worker, bound the number of requests.
     private let waiting = Mutex<[Waiter]?>(nil)
 
     /// Until then the load counts as high.
@@ -25,10 +24,12 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
     /// A statement costs much more than a further request in it. So under load, a batch waits this long for more.
     private static var linger: Duration { .milliseconds(2) }
 
+    package init() {}
+
     /// All requests must pass the same closures.
     ///
     /// - Parameter together: answers nil for a request that must be sent alone.
-    func send(
+    package func send(
         _ request: Request, together: ([Request]) async throws -> [Answer?], alone: (Request) async throws -> Answer
     ) async throws -> Answer {
         var turn = await withCheckedContinuation { (turn: CheckedContinuation<Turn, Never>) in
@@ -87,5 +88,15 @@ final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable {
             return nil
         }
         first?.turn.resume(returning: .run)
+    }
+}
+
+/// Repeats a statement once if its connection was lost. The statement must be safe to repeat. The pool itself waits
+/// for a connection.
+package func retryingOnce<Value: Sendable>(_ body: () async throws -> Value) async throws -> Value {
+    do {
+        return try await body()
+    } catch let error as PostgresError where error.kind == .connectionLost || error.kind == .outcomeUnknown {
+        return try await body()
     }
 }

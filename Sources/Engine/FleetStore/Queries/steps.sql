@@ -1,0 +1,18 @@
+-- What attempts do with their steps. The rules are in Schema/steps.sql.
+
+-- name: writeSteps
+-- One array per column: $1 subsystems, $2 keys, $3 tokens, $4 verbs, $5 names, $6 values, $7 times in ms; $8 whether they are shared
+select w.answer, w.result
+from unnest($1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[])
+    with ordinality as n (subsystem, key, token, verb, name, value, time_ms, number),
+    gaia.write_step(n.subsystem, n.key, n.token, n.verb, n.name, n.value, n.time_ms, $8::bool) w
+order by n.number;
+
+-- name: finishedSteps
+-- $1 subsystem, $2 key
+select name, kind, state, output from gaia.step where key = $2 and subsystem = $1 and finished_at is not null;
+
+-- name: suspend
+-- Follows `SQL.complete` in its transaction.
+-- $1 subsystems, $2 keys, $3 tokens
+select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token);

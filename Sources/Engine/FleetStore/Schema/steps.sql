@@ -1,0 +1,461 @@
+-- Durable steps, and the waits that end an attempt: sleeps, signals and calls. See docs/steps.md.
+--
+-- Whoever changes the steps of a job locks that job's row first, and an attempt also shows its token. So a new attempt sees every step
+-- that an older one will ever record.
+--
+-- A job that waits is an ordinary 'scheduled' job. It is due when its first wait runs out, or else in a hundred years. Whatever can end
+-- a wait earlier adds a row to gaia.wake in its own transaction, and the leader then makes the job due. So the sender of a signal and
+-- the end of a child lock no other job, and no wake-up is lost.
+
+-- The limits of one job. `StepLimit` in the program has the same figures.
+create or replace function gaia.step_limits(
+    out steps integer, out output_bytes integer, out total_bytes integer, out signals integer, out call_depth integer)
+language sql immutable as $$ select 10000, 256 << 10, 4 << 20, 1000, 100 $$;
+
+-- What is wrong with the name of a step or a signal, or null. Without slashes, SUBSYSTEM/KEY/NAME names one step in the whole fleet.
+create or replace function gaia.flaw_in_step_name(the_name text) returns text
+language sql immutable as $$
+    select case when (octet_length(the_name) between 1 and 200 and the_name !~ '[\x01-\x1f\x7f/]') is not true then
+        '''' || left(coalesce(the_name, ''), 60) || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
+$$;
+
+-- Has the leader look at a job after this transaction has committed.
+create or replace function gaia.wake_later(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+begin
+    insert into gaia.wake (subsystem, key) values (the_subsystem, the_key);
+    perform pg_notify('gaia_wake', '');
+end $$;
+
+-- Ends those waits of a locked job that are over, or only the named one. A signal goes only to a wait that the last attempt has
+-- reached, because a deploy may have removed the others.
+create or replace function gaia.end_waits(j gaia.job, only_name text default null) returns void
+language plpgsql as $$
+declare
+    one gaia.step;
+    bytes bigint := 0;
+begin
+    for one in
+        select * from gaia.step
+        where key = j.key and subsystem = j.subsystem and state = 'waiting' and name = coalesce(only_name, name)
+        order by number
+    loop
+        if one.kind = 'call' then
+            select case c.state when 'succeeded' then c.state else 'failed' end, case c.state when 'succeeded' then c.output
+                else (((c.errors -> -1) - array['at', 'lost']) || jsonb_build_object('state', c.state))::text end
+            into one.state, one.output
+            from gaia.job c
+            where c.subsystem = one.child_subsystem and c.key = one.child_key and c.state in ('succeeded', 'discarded', 'cancelled');
+            continue when not found;
+        elsif one.kind = 'signal' then
+            continue when one.token <> j.token;
+            update gaia.signal set read_by = one.name
+            where ctid = (
+                select ctid from gaia.signal s
+                where s.key = j.key and s.subsystem = j.subsystem and s.name = one.signal and s.read_by is null
+                  and coalesce(s.sent_at <= one.until, true)
+                order by s.number
+                limit 1)
+            returning payload into one.output;
+            one.state := case when found then 'succeeded' when one.until <= now() then 'timed-out' end;
+            continue when one.state is null;
+        else
+            continue when one.until > now();
+            one.state := 'succeeded';
+        end if;
+        update gaia.step set state = one.state, output = one.output, finished_at = now()
+        where key = j.key and subsystem = j.subsystem and name = one.name;
+        bytes := bytes + coalesce(octet_length(one.output), 0);
+    end loop;
+    if bytes > 0 then
+        update gaia.job set step_bytes = step_bytes + bytes where subsystem = j.subsystem and key = j.key;
+    end if;
+end $$;
+
+-- Ends the waits of a locked job that are over. If its last attempt has ended to wait, the job becomes due as soon as one of the waits
+-- of that attempt is over, or when its deadline comes. Its age counts from then.
+create or replace function gaia.wake_job(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+declare
+    j gaia.job;
+    due timestamptz;
+begin
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and steps > 0;
+    if not found then
+        return;
+    end if;
+    perform gaia.end_waits(j);
+    if j.state <> 'scheduled' then
+        return;
+    end if;
+    select case when count(*) > 0 then least(min(case state when 'waiting' then until else now() end), j.deadline_at) end into due
+    from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = j.token;
+    if due < j.not_before then
+        perform gaia.make_due(the_subsystem, the_key, due);
+    end if;
+end $$;
+
+create or replace function gaia.make_due(the_subsystem text, the_key text, due timestamptz) returns void
+language plpgsql as $$
+begin
+    update gaia.job set not_before = due, due_at = due where subsystem = the_subsystem and key = the_key;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, due, 'retry')
+    on conflict (subsystem, key) do update set due_at = due, reason = 'retry', worker = null, epoch = null;
+    -- The leader finds later times by itself.
+    if due < now() + interval '1 minute' then
+        perform pg_notify('gaia_scheduled_job', '');
+    end if;
+end $$;
+
+-- Follows `SQL.complete` in its transaction, for an attempt that has ended to wait. That has scheduled the job a hundred years ahead.
+create or replace function gaia.suspend(the_subsystem text, the_key text, the_token bigint) returns void
+language plpgsql as $$
+begin
+    -- A job that runs for months must not add up the crashes of its workers.
+    update gaia.job set crashes = 0 where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled';
+    if not found then
+        return;
+    elsif exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key) then
+        -- The next claim ends it.
+        perform gaia.make_due(the_subsystem, the_key, now());
+    elsif not exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token) then
+        perform gaia.make_due(the_subsystem, the_key, now() + interval '1 second');
+    else
+        perform gaia.wake_job(the_subsystem, the_key);
+    end if;
+end $$;
+
+-- The leader's work on gaia.wake. Rows of locked jobs stay for the next round. Returns how many rows it has removed.
+create or replace function gaia.follow_wakes(rows_max integer) returns integer
+language plpgsql as $$
+declare
+    woken record;
+    removed integer := 0;
+begin
+    for woken in
+        with gone as (
+            delete from gaia.wake
+            where ctid = any (array(
+                select ctid from gaia.wake w
+                where exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key for no key update skip locked)
+                   or not exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key offset 0)
+                order by id
+                limit rows_max
+                for update skip locked))
+            returning subsystem, key
+        )
+        select subsystem, key, count(*) as rows from gone group by subsystem, key
+    loop
+        -- The job may have been stored since the statement above began.
+        perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
+        if found then
+            perform gaia.wake_job(woken.subsystem, woken.key);
+        elsif exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
+            perform gaia.wake_later(woken.subsystem, woken.key);
+        end if;
+        removed := removed + woken.rows;
+    end loop;
+    return removed;
+end $$;
+
+create or replace function gaia.wake_callers() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    perform gaia.wake_later(subsystem, key) from gaia.step
+    where child_key = new.key and child_subsystem = new.subsystem and state || '' = 'waiting';
+    return null;
+end $$;
+-- Not "update of state": an erasure cancels a job in another trigger.
+create or replace trigger job_called after update on gaia.job
+for each row when (new.is_called and new.state <> old.state and new.finished_at is not null) execute function gaia.wake_callers();
+
+-- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
+create or replace function gaia.start_child(
+    j gaia.job, the_name text, child jsonb, out child_subsystem text, out child_key text, out flaw text)
+language plpgsql as $$
+declare
+    depth_max constant integer := (gaia.step_limits()).call_depth;
+    callers record;
+    hint text;
+begin
+    child_subsystem := split_part(child ->> 'type', '.', 1);
+    child_key := j.subsystem || '/' || j.key || '/' || the_name || case when j.step_round > 0 then '~' || j.step_round else '' end;
+    child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
+        else left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
+    with recursive caller (subsystem, key, depth) as (
+        select j.subsystem, j.key, 1
+        union
+        select s.subsystem, s.key, c.depth + 1
+        from caller c, lateral (
+            select subsystem, key from gaia.step s
+            where s.child_key = c.key and s.child_subsystem = c.subsystem and state || '' = 'waiting' offset 0) s
+        where c.depth <= depth_max
+    )
+    select max(c.depth) as depth,
+        bool_or((c.subsystem, c.key) = (start_child.child_subsystem, start_child.child_key)
+            or gaia.waits_for(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
+        bool_or(c.subsystem = start_child.child_subsystem and child ->> 'group' = (
+            select group_name from gaia.job where subsystem = c.subsystem and key = c.key)) as shares_group
+    into callers
+    from (select * from caller limit 10000) c;
+    flaw := case
+        when callers.is_cycle then format('%s/%s is this job or waits for it; call a job with another key', child_subsystem, child_key)
+        when child ->> 'type' = j.type and child -> 'payload' = gaia.readable_json(j.payload)::jsonb
+            then 'the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps'
+        when callers.shares_group then 'the child is in the group of a job that waits for it, so it could never start; use another group'
+        when callers.depth > depth_max then format('calls are nested more than %s deep; enqueue the next job instead', depth_max) end;
+    if flaw is not null then
+        return;
+    end if;
+    if gaia.fan_out(
+        j.subsystem, j.key, j.token, j.traceparent, jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null,
+        false) = 'fenced' then
+        child_key := null;
+        return;
+    end if;
+    -- This waits for a completion of the child that is in progress. A later one sees the step.
+    update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key;
+exception when data_exception or unique_violation then
+    get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
+    flaw := concat_ws('; ', flaw, nullif(hint, ''));
+end $$;
+
+-- Does one thing with a step for a running attempt. A repeat of the call changes nothing.
+--
+--   verb       value                    time_ms
+--   'record'   the output               how long the step took
+--   'start'                                                          the intent of a step that must not be repeated
+--   'forget'                                                         withdraws that intent: the step has had no effect
+--   'sleep'                             how long
+--   'signal'   the name of the signal   the longest wait, or null
+--   'call'     a job document
+--
+-- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
+-- - 'forgotten', after 'forget';
+-- - 'repeated': this attempt has recorded another output, which is in `result`;
+-- - 'stale': the token no longer owns the job;
+-- - 'busy': with `is_shared`, another transaction has locked the job. Calls cannot share a transaction, because they lock their child;
+-- - 'invalid': `result` says why.
+create or replace function gaia.write_step(
+    the_subsystem text, the_key text, the_token bigint, verb text, the_name text, value text, time_ms bigint, is_shared boolean,
+    out answer text, out result text)
+language plpgsql as $$
+declare
+    limits constant record := gaia.step_limits();
+    the_kind constant text := case when verb in ('record', 'start', 'forget') then 'step' else verb end;
+    bytes constant integer := case when verb = 'record' then octet_length(value) else 0 end;
+    span constant interval := case when time_ms not between 0 and 1e13 then '100 years' else time_ms * interval '1 millisecond' end;
+    j gaia.job;
+    one gaia.step;
+    child record;
+begin
+    if not is_shared then
+        select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    elsif verb <> 'call' then
+        select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+    end if;
+    if j.key is null or (j.state, j.token) is distinct from ('running'::text, the_token)
+        or verb = 'start' and not gaia.epoch_lives(j.worker, j.epoch) then
+        answer := case when is_shared and j.key is null then 'busy' else 'stale' end;
+        return;
+    end if;
+    if j.steps > 0 then
+        select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    end if;
+
+    result := case
+        when one.kind <> the_kind then format('was recorded as a %s, and is a %s now; give it another name', one.kind, the_kind)
+        when one.finished_at is not null or verb = 'forget' then null
+        when the_kind <> 'step' and not j.repeatable then
+            'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
+        when bytes > limits.output_bytes then format(
+            'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
+        when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and span > interval '3660 days'
+            then 'needs a time from 0 to 10 years'
+        -- A step that has begun must be able to end.
+        when one.name is not null then null
+        when j.steps >= limits.steps then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
+        when j.step_bytes + bytes > limits.total_bytes then format(
+            'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
+        end;
+    result := coalesce(
+        gaia.flaw_in_step_name(the_name), case when verb = 'signal' then gaia.flaw_in_step_name(value) end,
+        'the step ''' || the_name || ''' ' || result);
+    if result is not null then
+        answer := 'invalid';
+        return;
+    elsif one.finished_at is not null then
+        answer := case when verb = 'record' and one.token = the_token and one.output <> value then 'repeated' else one.state end;
+        result := one.output;
+        return;
+    elsif verb = 'forget' then
+        if one.name is not null then
+            delete from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+            update gaia.job set steps_started = steps_started - 1 where subsystem = the_subsystem and key = the_key;
+        end if;
+        answer := 'forgotten';
+        return;
+    end if;
+
+    answer := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'waiting' end;
+    if one.name is null then
+        if verb = 'call' then
+            child := gaia.start_child(j, the_name, value::jsonb);
+            if child.flaw is not null or child.child_key is null then
+                answer := case when child.flaw is null then 'stale' else 'invalid' end;
+                result := 'the step ''' || the_name || ''' cannot call its job: ' || child.flaw;
+                return;
+            end if;
+            one.child_subsystem := child.child_subsystem;
+            one.child_key := child.child_key;
+        end if;
+        insert into gaia.step (
+            subsystem, key, name, number, kind, state, token, output, signal, child_subsystem, child_key, started_at, until, finished_at)
+        values (
+            the_subsystem, the_key, the_name, j.steps + 1, the_kind, answer, the_token, case verb when 'record' then value end,
+            case verb when 'signal' then value end, one.child_subsystem, one.child_key,
+            case verb when 'record' then now() - least(coalesce(span, '0'), now() - j.claimed_at) else now() end,
+            case when verb in ('sleep', 'signal') then now() + span end, case verb when 'record' then now() end);
+        update gaia.job set steps = steps + 1, step_bytes = step_bytes + bytes, steps_started = steps_started + (verb = 'start')::integer
+        where subsystem = the_subsystem and key = the_key;
+    elsif verb = 'record' then
+        update gaia.step set state = answer, output = value, finished_at = now()
+        where key = the_key and subsystem = the_subsystem and name = the_name;
+        update gaia.job set step_bytes = step_bytes + bytes, steps_started = steps_started - 1
+        where subsystem = the_subsystem and key = the_key;
+    elsif answer = 'waiting' then
+        update gaia.step set token = the_token, signal = case verb when 'signal' then value end
+        where key = the_key and subsystem = the_subsystem and name = the_name;
+    end if;
+    if answer = 'waiting' then
+        perform gaia.end_waits(j, the_name);
+        update gaia.step set awaited_by = case state when 'waiting' then the_token end
+        where key = the_key and subsystem = the_subsystem and name = the_name
+        returning state, output into answer, result;
+    elsif verb = 'record' then
+        result := value;
+    end if;
+end $$;
+
+-- Records a step in the caller's own transaction. Either the caller's writes and the step are both committed, or neither is. So the
+-- writes happen once, however often the job runs.
+--   select gaia.record_step('shop/order-17', 3, 'book', '{"entry": 4711}');
+-- Errors: object_not_in_prerequisite_state (55000) if the token no longer owns the job; unique_violation (23505) if the step is
+-- recorded already; invalid_parameter_value (22023). The job's row stays locked until the transaction ends, so commit soon.
+create or replace function gaia.record_step(job text, token bigint, name text, output jsonb default 'null') returns void
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+#variable_conflict use_variable
+declare
+    the_subsystem constant text := split_part(job, '/', 1);
+    the_key constant text := substr(job, strpos(job, '/') + 1);
+    written record;
+begin
+    if (strpos(job, '/') > 0 and token is not null) is not true then
+        raise exception 'the step ''%'' needs its job as SUBSYSTEM/KEY, and the token of the attempt', name
+            using errcode = 'invalid_parameter_value';
+    end if;
+    perform from gaia.job j where j.subsystem = the_subsystem and j.key = the_key and j.token = token and j.state = 'running'
+    for no key update;
+    if found and exists (
+        select from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.name = name and s.finished_at is not null) then
+        raise exception 'the step ''%'' of % is recorded already', name, job
+            using errcode = 'unique_violation', hint = 'roll back, and go on with the recorded result';
+    end if;
+    written := gaia.write_step(the_subsystem, the_key, token, 'record', name, coalesce(output, 'null')::text, null, false);
+    if written.answer = 'stale' then
+        raise exception 'the step ''%'' was not recorded: the token % no longer owns %', name, token, job
+            using errcode = 'object_not_in_prerequisite_state', hint = 'roll back, and stop working on this job';
+    elsif written.answer <> 'succeeded' then
+        raise exception '%', written.result using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
+-- Sends a signal to a job, which need not exist yet. It takes effect when the caller's transaction commits, and locks no job.
+--   select gaia.signal('shop/order-17', 'approved', '{"by": "ada"}', 'approval-4711');
+-- `key` makes a repeat harmless. Without one, the name is the key, so the job gets this signal once. Returns 'sent' or 'duplicate'.
+-- Errors: object_not_in_prerequisite_state (55000) if the job has ended; unique_violation (23505) if the key belongs to another
+-- signal; program_limit_exceeded (54000) if too many signals wait; invalid_parameter_value (22023).
+create or replace function gaia.signal(job text, name text, payload jsonb default 'null', key text default null) returns text
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+#variable_conflict use_variable
+declare
+    limits constant record := gaia.step_limits();
+    the_subsystem constant text := split_part(job, '/', 1);
+    the_key constant text := substr(job, strpos(job, '/') + 1);
+    the_payload constant text := coalesce(payload, 'null')::text;
+    flaw constant text := coalesce(gaia.flaw_in_step_name(name), 'the signal ''' || name || ''' ' || case
+        when (job ~ '^[^/]+/[^\x01-\x1f\x7f]+$' and octet_length(the_key) <= 200) is not true then 'needs its job as SUBSYSTEM/KEY'
+        when not exists (select from gaia.known_subsystem s where s.name = the_subsystem)
+            then format('is for the subsystem ''%s'', which does not exist; write SUBSYSTEM/KEY', the_subsystem)
+        when octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then 'needs a key of 1 to 200 bytes of printable text'
+        when octet_length(the_payload) > limits.output_bytes then format(
+            'has a payload of %s bytes, and the limit is %s; send a reference instead', octet_length(the_payload), limits.output_bytes) end);
+    known gaia.signal;
+    job_state text;
+begin
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    end if;
+    key := coalesce(key, name);
+    insert into gaia.signal (subsystem, key, signal_key, name, payload) values (the_subsystem, the_key, key, name, the_payload)
+    on conflict on constraint signal_pkey do nothing;
+    if not found then
+        select * into known from gaia.signal s where s.key = the_key and s.subsystem = the_subsystem and s.signal_key = key;
+        if (known.name, known.payload) <> (name, the_payload) then
+            raise exception 'the key ''%'' belongs to another signal for %', key, job
+                using errcode = 'unique_violation', hint = format('give this signal ''%s'' a key of its own', name);
+        end if;
+        return 'duplicate';
+    end if;
+    -- These errors roll the insert back.
+    select j.state into job_state from gaia.job j where j.subsystem = the_subsystem and j.key = the_key;
+    if job_state in ('succeeded', 'discarded', 'cancelled') then
+        raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, job_state
+            using errcode = 'object_not_in_prerequisite_state', hint = case job_state
+                when 'discarded' then 'run it again with ''gaia job replay'', and then send the signal'
+                else 'check the key, or enqueue a new job' end;
+    elsif (select count(*) > limits.signals or sum(octet_length(s.payload)) > limits.total_bytes
+        from gaia.signal s where s.key = the_key and s.subsystem = the_subsystem and s.read_by is null) then
+        raise exception 'the signal ''%'' was not sent: % can keep at most % signals with % bytes that it has not read',
+            name, job, limits.signals, limits.total_bytes
+            using errcode = 'program_limit_exceeded', hint = 'send it again when the job has read some';
+    end if;
+    perform gaia.wake_later(the_subsystem, the_key);
+    return 'sent';
+end $$;
+
+-- Forgets the steps of a locked job from a number on, so that they run again. Later calls get new children. The signals that these
+-- steps have read can be read again.
+create or replace function gaia.forget_steps(the_subsystem text, the_key text, first_number integer) returns void
+language plpgsql as $$
+begin
+    with gone as (delete from gaia.step where key = the_key and subsystem = the_subsystem and number >= first_number returning name)
+    update gaia.signal set read_by = null where key = the_key and subsystem = the_subsystem and read_by = any (array(select name from gone));
+    update gaia.job set step_round = step_round + 1 where subsystem = the_subsystem and key = the_key and steps > 0;
+    perform gaia.count_steps(the_subsystem, the_key);
+end $$;
+
+-- Brings the figures in a locked job's row up to date, after an operator has changed its steps.
+create or replace function gaia.count_steps(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+begin
+    update gaia.job
+    set (steps, steps_started, step_bytes) = (
+        select coalesce(max(number), 0), count(*) filter (where state = 'started'), coalesce(sum(octet_length(output)), 0)
+        from gaia.step where key = the_key and subsystem = the_subsystem)
+    where subsystem = the_subsystem and key = the_key;
+end $$;
+
+create or replace function gaia.delete_steps() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    delete from gaia.step where key = old.key and subsystem = old.subsystem;
+    return null;
+end $$;
+create or replace trigger job_steps after delete on gaia.job
+for each row when (old.steps > 0) execute function gaia.delete_steps();
+
+revoke execute on function gaia.wake_later, gaia.end_waits, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.follow_wakes,
+    gaia.wake_callers, gaia.start_child, gaia.write_step, gaia.record_step, gaia.signal(text, text, jsonb, text), gaia.forget_steps,
+    gaia.count_steps, gaia.delete_steps
+from public;

@@ -1,0 +1,83 @@
+import FleetModel
+import PostgresClient
+
+/// Reads and writes the steps of running attempts. The steps of many jobs share a statement.
+package final class StepStore: Sendable {
+    private typealias Request = (claim: ClaimID, name: String, write: StepWrite)
+
+    private let store: FleetStore
+    private let merger = RequestMerger<Request, StepAnswer>()
+
+    package init(_ store: FleetStore) { self.store = store }
+
+    /// The steps of a job that have ended, by the UTF-8 of their names.
+    package func finishedSteps(of job: JobIdentity) async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
+        let rows = try await retryingOnce {
+            try await store.pool.execute(SQL.finishedSteps, [.text(job.subsystem), .text(job.key)])
+        }
+        return try rows.reduce(into: [:]) { steps, row in
+            let kind: String = try row.get(1)
+            guard let kind = StepKind(rawValue: kind) else { throw UnknownState(name: kind) }
+            steps[Array(try row.get(0, as: String.self).utf8)] = try (kind, StepAnswer(row.get(2), row.get(3)))
+        }
+    }
+
+    /// A repeat of the call changes nothing. The write goes on if the task is cancelled, so that no result of a step is lost.
+    ///
+    /// - Throws: `PostgresError`.
+    package func write(_ write: StepWrite, step name: String, of claim: ClaimID) async throws -> StepAnswer {
+        if let flaw = StepLimit.flaw(inName: name) { return .invalid(flaw) }
+        let request = (claim, name, write)
+        return try await Task {
+            if write.kind == .call { return try await retryingOnce { try await self.writeAlone(request) } }
+            return try await merger.send(request, together: writeTogether, alone: writeAlone)
+        }.value
+    }
+
+    private func writeTogether(_ requests: [Request]) async throws -> [StepAnswer?] {
+        try await store.pool.execute(SQL.writeSteps, Self.values(requests) + [.bool(true)]).map { row in
+            let answer: String = try row.get(0)
+            return answer == "busy" ? nil : try StepAnswer(answer, row.get(1))
+        }
+    }
+
+    private func writeAlone(_ request: Request) async throws -> StepAnswer {
+        let row = try await store.pool.execute(SQL.writeSteps, Self.values([request]) + [.bool(false)]).only()
+        return try StepAnswer(row.get(0), row.get(1))
+    }
+
+    private static func values(_ requests: [Request]) -> [PostgresValue] {
+        let parts = requests.map { request -> (verb: String, value: String?, time: Duration?) in
+            switch request.write {
+            case .record(let output, let took): ("record", output, took)
+            case .start: ("start", nil, nil)
+            case .forget: ("forget", nil, nil)
+            case .sleep(let time): ("sleep", nil, time)
+            case .signal(let name, let time): ("signal", name, time)
+            case .call(let document): ("call", document, nil)
+            }
+        }
+        return requests.map(\.claim).values + [
+            .textArray(parts.map(\.verb)), .textArray(requests.map(\.name)), .textArray(parts.map(\.value)),
+            .int64Array(parts.map { $0.time?.milliseconds }),
+        ]
+    }
+}
+
+extension StepAnswer {
+    /// From the columns of `gaia.write_step`.
+    fileprivate init(_ answer: String, _ result: String?) throws {
+        switch answer {
+        case "succeeded": self = .succeeded(output: result ?? "null")
+        case "failed": self = .failed(error: result ?? "{}")
+        case "timed-out": self = .timedOut
+        case "started": self = .started
+        case "forgotten": self = .forgotten
+        case "waiting": self = .waiting
+        case "repeated": self = .repeated(output: result ?? "null")
+        case "stale": self = .stale
+        case "invalid": self = .invalid(result ?? "")
+        default: throw UnknownState(name: answer)
+        }
+    }
+}
