@@ -70,6 +70,10 @@ extension HTML {
         "<a href='\(address("/job", ["id": job.description]))'>\(job.key, max: 120)</a>"
     }
 
+    package static func link(toRun name: String) -> HTML {
+        "<a href='\(address("/run", ["name": name]))'>\(name, max: 200)</a>"
+    }
+
     package static func meter(_ used: Int, of all: Int) -> HTML {
         "<progress aria-hidden='true' value='\(String(used))' max='\(String(max(1, all)))'></progress>\(used) of \(all)"
     }
