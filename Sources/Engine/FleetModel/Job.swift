@@ -38,7 +38,7 @@ public struct Job: Sendable, Equatable {
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil, traceparent: String? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
         backoff: Backoff? = nil, isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil,
-        producer: String? = nil
+        run: String? = nil, producer: String? = nil
     ) {
         self.type = type
         self.key = key
@@ -53,6 +53,7 @@ public struct Job: Sendable, Equatable {
         self.isUrgent = isUrgent
         self.priority = priority
         self.group = group
+        self.run = run
         self.producer = producer
     }
 
@@ -73,6 +74,13 @@ public struct Job: Sendable, Equatable {
 
     /// Whether the job has an option that only the mode `fair` can give.
     package var needsBacklog: Bool { priority != 0 || group != nil }
+
+    /// What is wrong with the name of a run, or nil. Every entrance calls this; `gaia.check_run` has the same rule in SQL.
+    package static func flaw(inRun name: String?) -> String? {
+        guard let name else { return nil }
+        if (1...200).contains(name.utf8.count), !name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F }) { return nil }
+        return "the name of a run must be 1 to 200 bytes of printable text; hash a longer one"
+    }
 }
 
 /// The final result of a job, as published in a result message.

@@ -113,6 +113,8 @@ create table gaia.job (
     producer text,
     -- The name of its run. Jobs that it enqueues or calls inherit it.
     run text,
+    -- Whether it waits only for ends and failures, or comes from such a job. Cancelling its run spares it.
+    is_cleanup boolean not null default false,
 
     created_at timestamptz not null default now(),
     not_before timestamptz,
