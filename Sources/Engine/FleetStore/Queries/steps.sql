@@ -16,3 +16,7 @@ select name, kind, state, output from gaia.step where key = $2 and subsystem = $
 -- Follows `SQL.complete` in its transaction.
 -- $1 subsystems, $2 keys, $3 tokens
 select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::text[], $3::int8[]) as n (subsystem, key, token);
+
+-- name: sendSignal
+-- $1 job as SUBSYSTEM/KEY, $2 name, $3 payload, $4 key
+select gaia.send_signal($1, $2, $3, $4);

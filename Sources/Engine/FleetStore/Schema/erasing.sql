@@ -77,6 +77,16 @@ begin
         from json_each(gaia.readable_json(payload)) with ordinality as m (key, value, n));
 end $$;
 
+-- Whether a job is erased, or `gaia forget` is about to erase it. Ask this before you store its texts without locking it.
+create or replace function gaia.is_erased(j gaia.job) returns boolean
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    if j.erased or j.subject is null and j.people is null then
+        return coalesce(j.erased, false);
+    end if;
+    return gaia.erased_among(gaia.people_in(j.type, j.payload) || j.subject) <> '{}';
+end $$;
+
 -- Whether a payload repeats that of an erased job. Apart from erased people, both must be the same. If nothing is left of the job,
 -- nothing can be compared, and any payload is a repeat. It runs with the owner's rights, for every role that can enqueue.
 create or replace function gaia.repeats_erased(the_type text, stored text, given text) returns boolean
@@ -281,4 +291,4 @@ begin
 end $$;
 
 revoke execute on function gaia.erase_from_backlog, gaia.erased_among, gaia.without_erased, gaia.screen_attempt, gaia.screen_schedule,
-    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs from public;
+    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.is_erased from public;

@@ -594,12 +594,16 @@ create table gaia.signal (
     signal_key text not null,
     number bigint generated always as identity,
     name text not null,
-    payload text not null,
+    -- Null if it was erased.
+    payload text,
+    -- The ledger did not have the job, and retention has not looked for it yet.
+    is_early boolean not null default false,
     sent_at timestamptz not null default clock_timestamp(),
     -- The name of the step that has it.
     read_by text,
     primary key (key, subsystem, signal_key)
 );
+create index signal_early on gaia.signal (sent_at) where is_early;
 
 -- Jobs that the leader must look at, because something has happened that they may wait for.
 create table gaia.wake (

@@ -1,0 +1,35 @@
+import FleetModel
+import PostgresClient
+
+extension FleetStore {
+    /// How long a signal waits for an open transaction that has used its key.
+    private static let signalPatience: Duration = .seconds(2)
+
+    /// Sends a signal to a job, which need not exist yet. It is safe to repeat.
+    ///
+    /// - Throws: `SignalRefusal` or `PostgresError`.
+    @discardableResult
+    package func signal(_ signal: JobSignal) async throws -> SignalAnswer {
+        if let flaw = signal.flaw { throw SignalRefusal(.invalid, flaw) }
+        let values = [signal.job.description, signal.name, signal.payload.text, signal.key].map(PostgresValue.text)
+        let word: String
+        do {
+            // It holds no connection while it waits.
+            word = try await RetryLoop(limit: Self.signalPatience)(isHopeless: { !DatabaseFault.isLock($0) }) {
+                try await pool.pipeline([(SQL.impatient, []), (SQL.sendSignal, values)])[1].only().get(0)
+            }
+        } catch  where DatabaseFault.isLock(error) {
+            throw SignalRefusal(
+                .busy,
+                "the signal '\(signal.name)' was not sent: an open transaction has used its key; send it again later")
+        } catch let error as PostgresError {
+            let reasons: [String?: SignalRefusal.Reason] = [
+                "22023": .invalid, "23505": .conflict, "55000": .ended, "54000": .full,
+            ]
+            guard let reason = reasons[error.sqlState] else { throw error }
+            throw SignalRefusal(reason, error.message + (error.hint.map { "; \($0)" } ?? ""))
+        }
+        guard let answer = SignalAnswer(rawValue: word) else { throw UnknownState(name: word) }
+        return answer
+    }
+}
