@@ -63,7 +63,7 @@ extension FleetStore {
     ///
     /// - Returns: false if the job does not wait for a time.
     package func runNow(_ identity: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.runNow, [.text(identity.subsystem), .text(identity.key)]).affectedRows > 0
+        try await pool.execute(SQL.runNow, [.text(identity.subsystem), .text(identity.key)]).only().get(0)
     }
 
     /// The jobs that this worker runs and that were cancelled, with the reasons.

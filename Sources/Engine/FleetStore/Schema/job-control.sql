@@ -190,84 +190,245 @@ begin
     return 'cancelled';
 end $$;
 
--- Runs a discarded job again under its own key, from its first attempt. Its errors are kept. A job in any other state is not
--- changed, so that no effect is repeated. Returns 'replayed', the job's state, or 'unknown'.
-create or replace function gaia.replay(the_subsystem text, the_key text, the_payload text default null) returns text
+-- Whether two payloads have the same content.
+create or replace function gaia.is_same_payload(one text, other text) returns boolean
+language plpgsql immutable as $$
+begin
+    return one = other or one::jsonb = other::jsonb;
+exception when data_exception or program_limit_exceeded then
+    -- jsonb cannot store all valid JSON, such as "\u0000".
+    return false;
+end $$;
+
+-- Runs a discarded or cancelled job again under its own key, from its first attempt. The caller has locked it. Its errors and its steps
+-- are kept, and `note` is added to the errors. Its age and its deadline start again.
+create or replace function gaia.run_again(the_subsystem text, the_key text, note text, the_payload text default null) returns void
 language plpgsql as $$
 declare
-    found_state text;
+    has_steps boolean;
+begin
+    update gaia.job
+    set token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, replayed_at = now(),
+        due_at = null, deadline_at = null, replaced_by = null,
+        -- A job from SQL can have been cancelled before its payload was normalised.
+        state = case when payload_hash is null and the_payload is null then 'scheduled' else 'queued' end,
+        not_before = case when payload_hash is null and the_payload is null then now() end,
+        payload = coalesce(the_payload, payload),
+        payload_hash = case when payload_hash is not null or the_payload is not null
+            then sha256(convert_to(coalesce(the_payload, payload), 'UTF8')) end,
+        errors = gaia.with_error(errors, jsonb_build_object(
+            'kind', 'replayed', 'code', 'replayed', 'message', note, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+    where subsystem = the_subsystem and key = the_key
+    returning steps > 0 into has_steps;
+    if has_steps then
+        -- A failed call asks its child again, which may be replayed too, before or after this job. If not, the call fails again.
+        update gaia.step s set state = 'waiting', output = null, finished_at = null, awaited_by = null
+        where key = the_key and subsystem = the_subsystem and state = 'failed'
+          and exists (select from gaia.job c where c.subsystem = s.child_subsystem and c.key = s.child_key offset 0);
+        perform gaia.count_steps(the_subsystem, the_key);
+    end if;
+    delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
+    -- An old request to cancel the job would end it again.
+    delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    perform gaia.publish_now(the_subsystem, the_key);
+end $$;
+
+-- Runs a discarded job again. A job in any other state is not changed, so that no effect is repeated. Its recorded steps are kept. With
+-- `from_step`, that step and all later ones run again; otherwise all do if the payload has changed.
+--   select gaia.replay('shop', 'order-17', from_step => 'approved');
+-- Returns 'replayed', the job's state, or 'unknown'. An unknown step is an error: invalid_parameter_value (22023).
+create or replace function gaia.replay(the_subsystem text, the_key text, the_payload text default null, from_step text default null)
+returns text
+language plpgsql as $$
+declare
+    j gaia.job;
+    first_number integer;
 begin
     if json_typeof(the_payload::json) <> 'object' then
         raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
     end if;
-    select state into found_state from gaia.job
-    where subsystem = the_subsystem and key = the_key for no key update;
-    if found_state is distinct from 'discarded' then
-        return coalesce(found_state, 'unknown');
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if j.state is distinct from 'discarded' then
+        return coalesce(j.state, 'unknown');
     end if;
-    update gaia.job
-    set state = 'queued', token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null,
-        not_before = null, progress = null, replayed_at = now(), deadline_at = null, replaced_by = null,
-        payload = coalesce(the_payload, payload),
-        payload_hash = sha256(convert_to(coalesce(the_payload, payload), 'UTF8')),
-        errors = gaia.with_error(errors, jsonb_build_object('kind', 'replayed', 'code', 'replayed', 'message',
-            'run again by an operator' || case when the_payload is null then '' else ', with another payload' end,
-            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-    where subsystem = the_subsystem and key = the_key;
-    delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
-    -- An old request to cancel the job would end it again.
-    delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
-    on conflict (subsystem, key) do update set due_at = now(), reason = 'scheduled', worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
+    if from_step is not null then
+        select number into first_number from gaia.step where key = the_key and subsystem = the_subsystem and name = from_step;
+        if not found then
+            raise exception '%/% has no step ''%''; %', the_subsystem, the_key, left(from_step, 200), coalesce((
+                select 'its latest steps are ' || string_agg('''' || name || '''', ', ' order by number)
+                from (select name, number from gaia.step where key = the_key and subsystem = the_subsystem order by number desc limit 10) s),
+                'it has recorded none, so replay it without a step') using errcode = 'invalid_parameter_value';
+        end if;
+        -- The step would read the same signal again, so nobody could replace a bad one.
+        delete from gaia.signal where key = the_key and subsystem = the_subsystem and read_by = from_step;
+    elsif j.steps > 0 and the_payload is not null and not gaia.is_same_payload(the_payload, j.payload) then
+        first_number := 1;
+    end if;
+    if first_number is not null then
+        perform gaia.forget_steps(the_subsystem, the_key, first_number);
+    end if;
+    perform gaia.run_again(the_subsystem, the_key, concat_ws(
+        ', ', 'run again by an operator', case when the_payload is not null then 'with another payload' end,
+        'from the step ''' || from_step || ''''), the_payload);
     return 'replayed';
 end $$;
 
+-- Applies an operator's decision to a step of a locked job that has begun and has no result. Without a step, it checks that no such
+-- step is in the way of a decision about the whole job.
+create or replace function gaia.resolve_step(j gaia.job, step text, decision text, the_output text) returns void
+language plpgsql as $$
+declare
+    bytes_max constant integer := (gaia.step_limits()).output_bytes;
+    started constant text[] := array(
+        select name from gaia.step where key = j.key and subsystem = j.subsystem and state = 'started' order by number);
+    job constant text := j.subsystem || '/' || j.key;
+    flaw constant text := case
+        when step is null then case when started <> '{}' and decision <> 'discarded' then format(
+            'the step ''%s'' of %s has begun and has no result; decide about it: gaia job resolve %s --step ''%s'' --as %s',
+            started[1], job, job, started[1], decision) end
+        when decision = 'discarded' then format('the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(step, 200))
+        when step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(step, 200), case started
+            when '{}' then 'decide about the whole job, without a step' else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
+        when octet_length(the_output) > bytes_max then format(
+            'the result of the step ''%s'' has %s bytes, and the limit is %s; give a reference instead',
+            step, octet_length(the_output), bytes_max) end;
+begin
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    elsif step is null then
+        return;
+    elsif decision = 'retry' then
+        delete from gaia.step where key = j.key and subsystem = j.subsystem and name = step;
+    else
+        update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
+        where key = j.key and subsystem = j.subsystem and name = step;
+    end if;
+    perform gaia.count_steps(j.subsystem, j.key);
+end $$;
+
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
--- succeeded (with this output), that it failed, or that it runs again. Returns 'resolved', the job's state, or 'unknown'.
+-- succeeded (with this output), that it failed, or that it runs again. With `step`, the decision is about that step, and the job goes
+-- on when no other step is indeterminate.
+--   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
+-- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
 create or replace function gaia.resolve(
-    the_subsystem text, the_key text, decision text, the_output text default null, the_reason text default ''
+    the_subsystem text, the_key text, decision text, the_output text default null, the_reason text default '', step text default null
 ) returns text
 language plpgsql as $$
 declare
-    found_state text;
+    goes_on constant boolean := decision = 'retry' or step is not null;
+    j gaia.job;
+    note jsonb;
 begin
     if decision is null or decision not in ('succeeded', 'discarded', 'retry') then
         raise exception 'the decision must be succeeded, discarded or retry, not %', coalesce(decision, 'null')
             using errcode = 'invalid_parameter_value';
+    elsif the_output is not null and decision <> 'succeeded' then
+        raise exception 'an output needs the decision succeeded; leave it out' using errcode = 'invalid_parameter_value';
     end if;
     -- Fails if it is not JSON, because it becomes part of the job's result.
     perform the_output::json;
-    select state into found_state from gaia.job
-    where subsystem = the_subsystem and key = the_key for no key update;
-    if found_state is distinct from 'indeterminate' then
-        return coalesce(found_state, 'unknown');
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if j.state is distinct from 'indeterminate' then
+        return coalesce(j.state, 'unknown');
+    end if;
+    perform gaia.resolve_step(j, step, decision, the_output);
+    note := jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message', left(
+        coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
+            || coalesce(', ' || nullif(the_reason, ''), ''), 500),
+        'attempt', j.attempt, 'worker', '', 'at', gaia.time_text(now()));
+    if step is not null and j.steps_started > 1 then
+        -- The last error is the job's result, so it names the next step.
+        update gaia.job set errors = gaia.with_error(gaia.with_error(errors, note), gaia.error_of(subsystem, key, 'step', attempt, null))
+        where subsystem = the_subsystem and key = the_key;
+        return 'resolved';
     end if;
     update gaia.job
-    set state = case decision when 'retry' then 'queued' else decision end,
+    set state = case when goes_on then 'queued' else decision end,
         token = token + 1,
         crashes = 0,
-        -- The lost attempt was not the job's fault, so it gets another one.
-        attempts_max = case decision when 'retry' then greatest(attempts_max, attempt + 1) else attempts_max end,
-        output = case decision when 'succeeded' then coalesce(the_output, 'null') end,
-        finished_at = case decision when 'retry' then null else now() end,
+        -- The lost attempt was not the job's fault. It does not count after a step, and otherwise the job gets another one.
+        attempt = case when step is null then attempt else greatest(attempt - 1, 0) end,
+        attempts_max = case when goes_on and step is null then greatest(attempts_max, attempt + 1) else attempts_max end,
+        output = case when decision = 'succeeded' and step is null then coalesce(the_output, 'null') end,
+        finished_at = case when not goes_on then now() end,
         -- As for a replayed job, its age and its deadline start again.
-        replayed_at = case decision when 'retry' then now() else replayed_at end,
-        deadline_at = case when decision <> 'retry' then deadline_at end,
-        errors = gaia.with_error(errors, jsonb_build_object('kind', 'resolved', 'code', 'resolved', 'message',
-            left('resolved by an operator: ' || decision || coalesce(', ' || nullif(the_reason, ''), ''), 500),
-            'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
+        replayed_at = case when goes_on then now() else replayed_at end,
+        due_at = case when not goes_on then due_at end,
+        deadline_at = case when not goes_on then deadline_at end,
+        errors = gaia.with_error(errors, note)
     where subsystem = the_subsystem and key = the_key;
-    if decision = 'retry' then
+    if step is not null then
+        -- The operator has said what became of one step, and not that the job must go on.
+        perform gaia.cancel(the_subsystem, the_key, reason) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+    elsif goes_on then
         -- An old request to cancel the job would end it again.
         delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
     end if;
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    values (the_subsystem, the_key, now(), case decision when 'retry' then 'scheduled' else 'answer' end)
-    on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
+    perform gaia.publish_now(the_subsystem, the_key);
     return 'resolved';
 end $$;
+
+-- The steps that a job waits in, the one that runs out first at the top. None if the job is due or held.
+create or replace function gaia.awaited_steps(the_subsystem text, the_key text) returns setof gaia.step
+language plpgsql stable as $$
+declare
+    the_token constant bigint := (
+        select token from gaia.job
+        where subsystem = the_subsystem and key = the_key and steps > 0 and state = 'scheduled' and not_before > now());
+begin
+    if the_token is not null and not exists (
+        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason || '' = 'held') then
+        return query select * from gaia.step
+        where key = the_key and subsystem = the_subsystem and awaited_by = the_token and state = 'waiting'
+        order by until, number;
+    end if;
+end $$;
+
+-- 'sleeping', 'awaiting-signal' or 'awaiting-call' for a job that waits in a step, and null for any other. Of several waits, it names
+-- one that needs somebody else.
+create or replace function gaia.step_wait_of(the_subsystem text, the_key text) returns text
+language plpgsql stable as $$
+begin
+    return (
+        select case when bool_or(kind = 'signal') then 'awaiting-signal' when bool_or(kind = 'call') then 'awaiting-call'
+            when count(*) > 0 then 'sleeping' end
+        from gaia.awaited_steps(the_subsystem, the_key));
+end $$;
+
+-- Ends the wait of a delayed job or a retry, or the sleeps of a job. Returns false if the job does not wait for a time. A job that waits
+-- only for signals or calls is an error, because it would wait again at once: invalid_parameter_value (22023).
+create or replace function gaia.run_now(the_subsystem text, the_key text) returns boolean
+language plpgsql as $$
+declare
+    awaited gaia.step;
+begin
+    perform from gaia.job
+    where subsystem = the_subsystem and key = the_key and state in ('scheduled', 'retrying') and not_before > now()
+      and not_before < gaia.never()
+    for no key update;
+    if not found or not exists (
+        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason in ('scheduled', 'retry')) then
+        return false;
+    end if;
+    select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
+    if not found then
+        update gaia.job set not_before = now(), due_at = case when due_at > now() then now() else due_at end
+        where subsystem = the_subsystem and key = the_key;
+        update gaia.scheduled_job set due_at = now() where subsystem = the_subsystem and key = the_key;
+    elsif awaited.kind = 'sleep' then
+        update gaia.step set until = now()
+        where key = the_key and subsystem = the_subsystem and awaited_by = awaited.awaited_by and kind = 'sleep' and state = 'waiting';
+        perform gaia.wake_job(the_subsystem, the_key);
+    else
+        raise exception '%/% cannot run now: its step ''%'' waits for %', the_subsystem, the_key, awaited.name, case awaited.kind
+            when 'signal' then format('a signal; send it with: gaia job signal %s/%s ''%s''', the_subsystem, the_key, awaited.signal)
+            else format('another job; see: gaia job explain %s/%s', awaited.child_subsystem, awaited.child_key) end
+            using errcode = 'invalid_parameter_value';
+    end if;
+    return true;
+end $$;
+revoke execute on function gaia.run_again, gaia.resolve_step, gaia.run_now from public;
 
 -- Lets the group of a failed job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
 -- blocks no group.

@@ -334,11 +334,12 @@ end $$;
 revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out, gaia.settle_dependencies,
     gaia.cancel_at_once, gaia.break_cycle from public;
 
--- 'waiting' or 'blocked' for a job that waits for other jobs, and null for any other.
+-- 'waiting' or 'blocked' for a job that waits for other jobs, gaia.step_wait_of for one that waits in a step, and null for any other.
 create or replace function gaia.wait_of(the_subsystem text, the_key text, not_before timestamptz) returns text
 language sql stable as $$
     select case when not_before = gaia.never() then
         case when exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked')
         then 'blocked' else 'waiting' end
+        when not_before > now() then gaia.step_wait_of(the_subsystem, the_key)
     end
 $$;
