@@ -75,7 +75,8 @@ package final class Dispatcher: Service {
         var listening = configuration.database
         listening.applicationName = "gaia scheduled jobs"
         notifications = PostgresListener(
-            configuration: listening, channels: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel],
+            configuration: listening,
+            channels: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel, FleetStore.wakeChannel],
             logger: logger)
     }
 
@@ -130,7 +131,7 @@ package final class Dispatcher: Service {
         // It waits for no open transaction, and must not wait for a connection behind requests that do.
         let ordered = OrderedService(
             store: store, publisher: publisher, configuration: configuration, logger: logger)
-        let (jobsDue, eventsDue) = (AsyncSignal(), AsyncSignal())
+        let (jobsDue, eventsDue, wakesDue) = (AsyncSignal(), AsyncSignal(), AsyncSignal())
         let (resultsDue, epochEnded) = (AsyncSignal(), AsyncSignal())
         let record = self.leadership
         let more = try configuration.duties(
@@ -157,6 +158,7 @@ package final class Dispatcher: Service {
                     epochEnded: epochEnded, record: record, logger: logger),
                 SweepDuty(store: store, wakeUp: epochEnded, record: record, logger: logger),
                 ReplayDuty(store: store),
+                WakeDuty(store: store, poll: configuration.poll, wakeUp: wakesDue),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
                 ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
@@ -183,8 +185,10 @@ package final class Dispatcher: Service {
                 for await notification in self.notifications.notifications {
                     switch notification {
                     case .message(FleetStore.outboxChannel, _): eventsDue.notify()
+                    case .message(FleetStore.wakeChannel, _): wakesDue.notify()
                     case .message: for signal in [jobsDue, resultsDue] { signal.notify() }
-                    case .reconnected, .lagged: for signal in [jobsDue, eventsDue, resultsDue] { signal.notify() }
+                    case .reconnected, .lagged:
+                        for signal in [jobsDue, eventsDue, resultsDue, wakesDue] { signal.notify() }
                     }
                 }
             }

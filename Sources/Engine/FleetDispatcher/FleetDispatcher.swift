@@ -16,6 +16,7 @@
 ///                                ├─ ReleaseDuty    job of a paused type ──▶ due when the type is resumed
 ///                                ├─ CancelDuty     paused job that was cancelled ──▶ ended
 ///                                ├─ ResultDuty     result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
+///                                ├─ WakeDuty       job whose signal, child or upstream job has come ──▶ due
 ///                                ├─ WorkflowDuty   job whose upstream jobs have ended ──▶ due, blocked or cancelled
 ///                                ├─ RetainDuty     finished long ago ──▶ deleted, some pages of the table at a time
 ///                                └─ MeasureDuty    the state of the fleet ──▶ metrics

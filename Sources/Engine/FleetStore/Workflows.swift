@@ -27,6 +27,21 @@ package struct RelatedJobs: Sendable {
 }
 
 extension FleetStore {
+    /// Notifies the leader that `gaia.wake` has new rows.
+    package static let wakeChannel = "gaia_wake"
+
+    /// Follows the oldest rows of `gaia.wake`. Rows stay if their job is locked, or if they cause an error.
+    ///
+    /// - Returns: how many rows were followed, whether any are left, and one of the errors.
+    package func followWakes(
+        atMost limit: Int, term: Int64
+    ) async throws -> (followed: Int, hasMore: Bool, failure: String?) {
+        guard let row = try await pool.execute(SQL.followWakes, [.int64(term), .limit(limit)]).first else {
+            return (0, false, nil)
+        }
+        return try (row.get(0, as: Int.self), row.get(1, as: Bool.self), row.get(2, as: String?.self))
+    }
+
     /// Compares a page of open dependencies with the ledger, and releases, blocks or cancels their jobs. Each statement stands
     /// alone: if the leader dies between them, the next one comes to the same verdicts.
     package func reviewDependencies(

@@ -57,6 +57,11 @@ left join lateral (
 ) u on true
 order by d.upstream_subsystem, d.upstream_key;
 
+-- name: followWakes
+-- $1 term, $2 rows at most
+select (w).followed::int8, (w).has_more, (w).failure
+from (select gaia.follow_wakes($2::int8::int4) as w from gaia.leader where term = $1 offset 0) round;
+
 -- name: dependencyReview
 -- Compares a page of open dependencies with the ledger. It only reads. Returns those that need a change, with a verdict, and the
 -- last one of a full page. The verdict is the new state of the dependency, or why its job must be cancelled ('cancelled',

@@ -125,13 +125,13 @@ begin
     end if;
 end $$;
 
--- The leader's work on gaia.wake. Rows of locked jobs stay for the next round. Returns how many rows it has removed.
-create or replace function gaia.follow_wakes(rows_max integer) returns integer
+-- The leader's work on gaia.wake. Rows of locked jobs stay. A row that causes an error goes to the end, and `failure` has the error.
+create or replace function gaia.follow_wakes(rows_max integer, out followed integer, out has_more boolean, out failure text)
 language plpgsql as $$
 declare
     woken record;
-    removed integer := 0;
 begin
+    followed := 0;
     for woken in
         with gone as (
             delete from gaia.wake
@@ -142,20 +142,26 @@ begin
                 order by id
                 limit rows_max
                 for update skip locked))
-            returning subsystem, key
+            returning *
         )
-        select subsystem, key, count(*) as rows from gone group by subsystem, key
+        select subsystem, key, count(*) as rows, array_agg(gone::gaia.wake) as wakes from gone group by subsystem, key
     loop
-        -- The job may have been stored since the statement above began.
-        perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
-        if found then
-            perform gaia.wake_job(woken.subsystem, woken.key);
-        elsif exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
-            perform gaia.wake_later(woken.subsystem, woken.key);
-        end if;
-        removed := removed + woken.rows;
+        begin
+            -- The job may have been stored since the statement above began.
+            perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
+            if found then
+                perform gaia.wake_job(woken.subsystem, woken.key);
+            elsif exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
+                perform gaia.wake_later(woken.subsystem, woken.key);
+            end if;
+            followed := followed + woken.rows;
+        exception when others then
+            failure := format('%s/%s cannot continue: %s', woken.subsystem, woken.key, sqlerrm);
+            insert into gaia.wake (subsystem, key) values (woken.subsystem, woken.key);
+        end;
     end loop;
-    return removed;
+    perform from gaia.wake order by id desc limit 1;
+    has_more := found;
 end $$;
 
 create or replace function gaia.wake_callers() returns trigger
