@@ -70,3 +70,25 @@ package protocol StepLedger: Sendable {
     /// A repeat of the call changes nothing.
     func write(_ write: StepWrite, step name: String) async throws -> StepAnswer
 }
+
+extension Outcome {
+    /// How an attempt ends that a step has told to wait. It waits even if its handler has caught that, and has returned or thrown
+    /// something else. Only an effect that is in doubt, or a cancellation, goes first.
+    package var afterOpenWait: Outcome {
+        switch self {
+        case .cancelled: self
+        case .failed(let failure) where failure.kind == .unsafe: self
+        default: .suspended
+        }
+    }
+}
+
+extension JobFailure {
+    /// Ends an attempt that leaves a step without a result, although the step must not be repeated.
+    package static func indeterminate(step name: String) -> JobFailure {
+        JobFailure(
+            .unsafe, code: "step.indeterminate",
+            message: "the step '\(name)' has begun, has no result, and must not be repeated; "
+                + "decide with: gaia job resolve --step")
+    }
+}

@@ -3,12 +3,18 @@ import PostgresClient
 
 /// Reads and writes the steps of running attempts. The steps of many jobs share a statement.
 package final class StepStore: Sendable {
-    private typealias Request = (claim: ClaimID, name: String, write: StepWrite)
+    /// The columns of `gaia.write_step`.
+    package typealias Row = (answer: String, result: String?)
+    private typealias Request = (claim: ClaimID, name: String, write: StepWrite, sender: [String])
 
     private let store: FleetStore
-    private let merger = RequestMerger<Request, StepAnswer>()
+    private let statement: PostgresStatement
+    private let merger = RequestMerger<Request, Row>()
 
-    package init(_ store: FleetStore) { self.store = store }
+    /// - Parameter statement: replaces `SQL.writeSteps`, to check the sender of each write too.
+    package init(_ store: FleetStore, statement: PostgresStatement? = nil) {
+        (self.store, self.statement) = (store, statement ?? SQL.writeSteps)
+    }
 
     /// The steps of a job that have ended, by the UTF-8 of their names.
     package func finishedSteps(of job: JobIdentity) async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
@@ -26,27 +32,35 @@ package final class StepStore: Sendable {
     ///
     /// - Throws: `PostgresError`.
     package func write(_ write: StepWrite, step name: String, of claim: ClaimID) async throws -> StepAnswer {
-        if let flaw = StepLimit.flaw(inName: name) { return .invalid(flaw) }
-        let request = (claim, name, write)
+        let row = try await send(write, step: name, of: claim, sender: [])
+        return try StepAnswer(row.answer, row.result)
+    }
+
+    /// The same for another statement.
+    ///
+    /// - Parameter sender: its further arguments. It gets each as an array of texts.
+    package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String]) async throws -> Row {
+        if let flaw = StepLimit.flaw(inName: name) { return ("invalid", flaw) }
+        let request = (claim, name, write, sender)
         return try await Task {
             if write.kind == .call { return try await retryingOnce { try await self.writeAlone(request) } }
             return try await merger.send(request, together: writeTogether, alone: writeAlone)
         }.value
     }
 
-    private func writeTogether(_ requests: [Request]) async throws -> [StepAnswer?] {
-        try await store.pool.execute(SQL.writeSteps, Self.values(requests) + [.bool(true)]).map { row in
+    private func writeTogether(_ requests: [Request]) async throws -> [Row?] {
+        try await store.pool.execute(statement, Self.values(requests, isShared: true)).map { row in
             let answer: String = try row.get(0)
-            return answer == "busy" ? nil : try StepAnswer(answer, row.get(1))
+            return answer == "busy" ? nil : try (answer, row.get(1))
         }
     }
 
-    private func writeAlone(_ request: Request) async throws -> StepAnswer {
-        let row = try await store.pool.execute(SQL.writeSteps, Self.values([request]) + [.bool(false)]).only()
-        return try StepAnswer(row.get(0), row.get(1))
+    private func writeAlone(_ request: Request) async throws -> Row {
+        let row = try await store.pool.execute(statement, Self.values([request], isShared: false)).only()
+        return try (row.get(0), row.get(1))
     }
 
-    private static func values(_ requests: [Request]) -> [PostgresValue] {
+    private static func values(_ requests: [Request], isShared: Bool) -> [PostgresValue] {
         let parts = requests.map { request -> (verb: String, value: String?, time: Duration?) in
             switch request.write {
             case .record(let output, let took): ("record", output, took)
@@ -57,10 +71,14 @@ package final class StepStore: Sendable {
             case .call(let document): ("call", document, nil)
             }
         }
-        return requests.map(\.claim).values + [
+        let senders = requests[0].sender.indices.map { index in
+            PostgresValue.textArray(requests.map { $0.sender[index] })
+        }
+        let writes: [PostgresValue] = [
             .textArray(parts.map(\.verb)), .textArray(requests.map(\.name)), .textArray(parts.map(\.value)),
-            .int64Array(parts.map { $0.time?.milliseconds }),
+            .int64Array(parts.map { $0.time?.milliseconds }), .bool(isShared),
         ]
+        return requests.map(\.claim).values + writes + senders
     }
 }
 

@@ -90,18 +90,21 @@ final class PullAPI: WebPart {
                 .post, "{worker}/\(verb.rawValue)", needs: .scoped("work"), query: verb.canWait ? ["wait"] : [],
                 answer: Self.answering { try await self.handlers.perform(verb, worker: Self.worker(of: $0), $0, $1) })
         }
+        let step = Route(
+            .post, "{worker}/step", needs: .scoped("work"),
+            answer: Self.answering { try await self.handlers.step(worker: Self.worker(of: $0), $0, $1) })
         let registration = Route(
             .post, needs: .scoped("work"), answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
                 "/v1/workers", isCrossOrigin: true,
-                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration] + verbs + contextVerbs)
+                notFound: { $0.count == 2 ? Self.pathAdvice : nil }, [registration, step] + verbs + contextVerbs)
         ]
     }
 
     private static let pathAdvice =
         "use /v1/workers/ID/VERB, with the number from the registration and one of "
-        + (PullVerb.allCases.map(\.rawValue) + ContextVerb.allCases.map(\.rawValue)).joined(separator: ", ")
+        + (PullVerb.allCases.map(\.rawValue) + ContextVerb.allCases.map(\.rawValue) + ["step"]).joined(separator: ", ")
 
     private static func worker(of call: HTTPCall) throws -> Int64 {
         guard let id = Int64(call.parameter("worker")), id > 0 else { throw Problem(.notFound, pathAdvice) }
@@ -156,6 +159,7 @@ final class PullAPI: WebPart {
                 try handlers.limitOutcome(of: $0, $1, call.caller)
                     ?? .snoozed(JobSnooze(for: $1.required("for_ms", $1.duration)))
             }
+        case .suspend: return try await settle(verb, body, caller, call) { _, _ in .suspended }
         case .release: return try await settle(verb, body, caller, call) { _, _ in .handedBack }
         }
     }

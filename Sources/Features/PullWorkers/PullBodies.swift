@@ -4,7 +4,7 @@ import FleetWeb
 
 /// The last part of `/v1/workers/ID/VERB`.
 package enum PullVerb: String, Sendable, CaseIterable {
-    case renew, claim, progress, complete, fail, snooze, release, leave
+    case renew, claim, progress, complete, fail, snooze, suspend, release, leave
 
     /// The members of its body, besides `epoch`.
     var members: [String] {
@@ -12,7 +12,7 @@ package enum PullVerb: String, Sendable, CaseIterable {
         case .renew: ["busy_for_ms", "question"]
         case .claim: ["request", "max"]
         case .progress: ["jobs"]
-        case .complete, .fail, .snooze, .release: ["jobs", "claim"]
+        case .complete, .fail, .snooze, .suspend, .release: ["jobs", "claim"]
         case .leave: []
         }
     }
@@ -24,7 +24,7 @@ package enum PullVerb: String, Sendable, CaseIterable {
         case .complete: ["output"]
         case .fail: ["kind", "code", "message", "retry_after_ms", "limit", "units"]
         case .snooze: ["for_ms", "note", "limit", "units"]
-        case .release: ["note"]
+        case .suspend, .release: ["note"]
         case .renew, .claim, .leave: []
         }
     }

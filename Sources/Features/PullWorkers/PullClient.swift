@@ -75,6 +75,22 @@ package struct PullClient: Sendable {
         return try await send(verb, as: owner, ["jobs": .array([.object(entry)])])["jobs"]?[0] ?? .null
     }
 
+    /// Does one thing with a step of a job that a claim has returned.
+    ///
+    /// - Parameter action: `record`, `start`, `forget`, `sleep`, `signal` or `call`.
+    /// - Returns: the step, with its `state`.
+    @discardableResult
+    package func step(
+        _ action: String, _ name: String, as owner: WorkerEpoch, job: JSONValue, _ members: [String: JSONValue] = [:]
+    ) async throws -> JSONValue {
+        let own: [String: JSONValue] = [
+            "epoch": .number(Double(owner.epoch)), "id": job["id"] ?? .null, "token": job["token"] ?? .null,
+            "action": .string(action), "name": .string(name),
+        ]
+        let body = JSONValue.object(members.merging(own) { $1 })
+        return try await send("/v1/workers/\(owner.worker)/step", Array(body.text().utf8))
+    }
+
     /// All live sessions and their tasks.
     package func sessions() async throws -> [JSONValue] { try await send("/v1/sessions", nil)["sessions"]?.array ?? [] }
 

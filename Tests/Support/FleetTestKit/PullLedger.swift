@@ -104,6 +104,7 @@ package struct PullLedger: Sendable {
             case .succeeded: .complete
             case .handedBack: .release
             case .snoozed: .snooze
+            case .suspended: .suspend
             default: .fail
             }
         let report = PullReport(

@@ -291,6 +291,10 @@ begin
         answer := 'invalid';
         return;
     elsif one.finished_at is not null then
+        if one.awaited_by = the_token then
+            -- The attempt has asked again, and need not wait any more.
+            update gaia.step set awaited_by = null where key = the_key and subsystem = the_subsystem and name = the_name;
+        end if;
         answer := case when verb = 'record' and one.token = the_token and one.output <> value then 'repeated' else one.state end;
         result := one.output;
         return;

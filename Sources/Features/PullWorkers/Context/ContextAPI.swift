@@ -28,7 +28,8 @@ package enum ContextVerb: String, Sendable, CaseIterable {
 /// Gives the jobs of pull workers what a `JobContext` gives a Swift handler: upstream results, children, locks and limits. Each request
 /// is fenced by its claim.
 final class ContextAPI: Sendable {
-    private let web: WebContext
+    let web: WebContext
+    let steps: StepStore
     private let isClosing = Atomic(false)
 
     /// The most jobs that one request enqueues. They are one transaction.
@@ -38,7 +39,7 @@ final class ContextAPI: Sendable {
     /// The first and the longest pause between two tries to get a lock or a permit.
     private static let pauses = Duration.milliseconds(20) ... .milliseconds(250)
 
-    init(_ web: WebContext) { self.web = web }
+    init(_ web: WebContext) { (self.web, steps) = (web, StepStore(web.store, statement: SQL.pullSteps)) }
 
     /// Ends all waits for locks and permits.
     func beginShutdown() { isClosing.store(true, ordering: .relaxed) }
@@ -85,7 +86,7 @@ final class ContextAPI: Sendable {
         }
     }
 
-    private static func stale(_ claim: ClaimID) -> PullRefusal {
+    static func stale(_ claim: ClaimID) -> PullRefusal {
         PullRefusal(
             .staleToken, "this worker does not own \(claim.identity) with token \(claim.token); stop working on it")
     }
@@ -139,7 +140,7 @@ final class ContextAPI: Sendable {
         }
         let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)
-        let children = try given.map { try child($0, after: wanted, of: request) }
+        let children = try given.map { try child($0, after: wanted, of: request.claim, caller) }
         // With a user's token, the keys in it have got the user's prefix.
         let after = children.first?.after ?? []
         if let flaw = after.flaw(for: children.map(\.job)) { throw InvalidJobDocument("no job was enqueued: \(flaw)") }
@@ -163,11 +164,11 @@ final class ContextAPI: Sendable {
     }
 
     /// Reads a child, and checks the caller's grants as for any job. Only a child in the job's own subsystem needs none.
-    private func child(_ json: RawJSON, after: [Upstream], of request: Request) throws -> JobDocument {
+    func child(_ json: RawJSON, after: [Upstream], of parent: ClaimID, _ caller: Caller) throws -> JobDocument {
         let document = try JobDocument(compact: json.text[...].utf8)
         if let member = ["delay_ms", "cron", "after"].first(where: { json[$0] != nil }) {
             throw InvalidJobDocument(
-                "a child cannot have '\(member)'; it starts at once, or after the 'after' of the request")
+                "a child cannot have '\(member)'; it starts at once, or after the 'after' of an 'enqueue' request")
         }
         let bytesMax = web.configuration.payloadBytesMax
         guard document.job.payload.count <= bytesMax else {
@@ -175,14 +176,14 @@ final class ContextAPI: Sendable {
                 "the payload of \(document.job.identity) has more than \(bytesMax) bytes (limits.payload_bytes)")
         }
         let subsystem = document.job.type.subsystem
-        let isGranted = subsystem == request.job.type.subsystem && !isBuiltIn(subsystem)
+        let isGranted = subsystem == parent.identity.subsystem && !isBuiltIn(subsystem)
         return try web.settings.features.admit(
             JobDocument(job: document.job, payload: document.payload, delay: nil, after: after),
-            from: request.call.caller, isGranted: isGranted)
+            from: caller, isGranted: isGranted)
     }
 
     /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
-    private func isBuiltIn(_ subsystem: String) -> Bool {
+    func isBuiltIn(_ subsystem: String) -> Bool {
         web.settings.features.pullTypes.contains { $0.subsystem == subsystem }
     }
 

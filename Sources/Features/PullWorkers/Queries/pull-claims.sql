@@ -15,7 +15,8 @@ select * from gaia.claim_pulled($1, $2, $3, $4, $5, $6, $7, $8);
 
 -- name: pullJobs
 -- The jobs that requests have claimed, as `ClaimedJob` in openapi.json. Without a request: all jobs of the worker, except for claims
--- that may have ended in a lost commit, so that no token starts a job twice. A renewal lists those, and the worker releases them.
+-- that may have ended in a lost commit or have begun a step that must not be repeated. So no token starts a job or such a step twice.
+-- A renewal lists those claims, and the worker releases them.
 -- $1 workers, $2 epochs, $3 requests
 select coalesce((
     select array_agg(json_build_object(
@@ -23,13 +24,17 @@ select coalesce((
         'attempt', c.attempt, 'max_attempts', c.attempts_max,
         'claim_limit_ms', coalesce(s.claim_limits -> c.subsystem, '600000'),
         'deadline_ms', (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8, 'subject', c.subject, 'group', c.group_name,
-        'traceparent', c.traceparent, 'progress', c.progress - 'at',
+        'traceparent', c.traceparent, 'progress', c.progress - 'at', 'run', c.run,
+        'steps', coalesce(case when c.steps > 0 then (
+            select json_object_agg(t.name, gaia.pulled_step(t) order by t.number) from gaia.step t
+            where t.key = c.key and t.subsystem = c.subsystem and t.finished_at is not null) end, '{}'),
         'notes', case when c.subsystem = any (s.choosing)
             then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end
     )::text order by c.taken_at, c.priority desc, c.turn)
     from gaia.pull_claim c
     where c.worker = r.worker and c.epoch = r.epoch
-      and case when r.request is null then not gaia.may_have_ended(c.token) else c.request = r.request end), '{}')
+      and case when r.request is null then c.steps_started = 0 and not gaia.may_have_ended(c.token)
+        else c.request = r.request end), '{}')
 from unnest($1::int8[], $2::int4[], $3::text[]) with ordinality as r (worker, epoch, request, number), (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where has_own_choice) as choosing
     from gaia.pull_subsystem join gaia.subsystem using (name)
@@ -106,8 +111,13 @@ select coalesce(j.state = 'running', false) as is_owned,
     (date_part('epoch', now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms,
     (date_part('epoch', now() - j.claimed_at) * 1000)::int8 as ran_ms,
     case when n.verb = 'release' and not j.repeatable then gaia.may_have_ended(n.token) else false end as may_have_run,
-    case when n.verb <> 'complete' then (
-        select x.reason from gaia.cancellation x where x.subsystem = n.subsystem and x.key = n.key) end as cancel_reason
+    case when n.verb <> 'complete' or j.steps > 0 then (
+        select x.reason from gaia.cancellation x where x.subsystem = n.subsystem and x.key = n.key) end as cancel_reason,
+    case when j.steps_started > 0 then (
+        select min(s.name) from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.state = 'started') end as started_step,
+    case when j.steps > 0 then exists (
+        select from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.awaited_by = n.token offset 0)
+        else false end as is_waiting
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[])
     with ordinality as n (subsystem, key, token, worker, epoch, verb, number)
 left join lateral (
@@ -164,7 +174,7 @@ select set_config('synchronous_commit', 'off', true), gaia.settle_pulled($1, $2,
 -- name: pullClaims
 -- All claims of live pull workers, for the leader that watches their time limits.
 -- $1 term
-select c.subsystem, c.key, c.token, c.worker, c.epoch, c.progress ->> 'at' as reported_at,
+select c.subsystem, c.key, c.token, c.worker, c.epoch, gaia.last_report(c.progress, c.steps, c.steps_started) as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = c.subsystem), 600000) as limit_ms,
     (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8 as deadline_ms
 from gaia.worker w
@@ -173,10 +183,10 @@ where w.mode = 'remote' and w.state <> 'gone' and exists (select from gaia.leade
 
 -- name: pullExpire
 -- The worker's name, if the leader can end an attempt: it still leads, and no progress was reported since it looked.
--- $1 term, $2 subsystem, $3 key, $4 the time of the last report, $5 whether progress does not matter
+-- $1 term, $2 subsystem, $3 key, $4 the last report, $5 whether progress does not matter
 select w.name
 from gaia.job j join gaia.worker w on w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'
-where j.subsystem = $2 and j.key = $3 and ($5::bool or j.progress ->> 'at' is not distinct from $4::text)
+where j.subsystem = $2 and j.key = $3 and ($5::bool or gaia.last_report(j.progress, j.steps, j.steps_started) = $4::text)
   and exists (select from gaia.leader where term = $1);
 
 -- name: pullTidy

@@ -1,4 +1,4 @@
--- What the running jobs of pull workers can ask for. The functions are in Schema/pull-holds.sql.
+-- What the running jobs of pull workers can ask for. The functions are in Schema/pull-holds.sql and Schema/pull-steps.sql.
 
 -- name: contextOfClaim
 -- A row if this worker owns the job with this token. $1 worker, $2 epoch, $3 subsystem, $4 key, $5 token
@@ -28,3 +28,14 @@ having count(*) > 0;
 -- name: holdsEnd
 -- The same for all workers.
 select gaia.release_holds(array(select h from gaia.pull_hold h where not gaia.hold_lives(h) limit 1000))::text;
+
+-- name: pullSteps
+-- `SQL.writeSteps` for pull workers. $1 to $8 as there; $9 principals, $10 scopes, one per line; $11 workers, $12 epochs
+select w.answer, w.result
+from unnest(
+        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $9::text[], $10::text[], $11::text[], $12::text[])
+    with ordinality as n (subsystem, key, token, verb, name, value, time_ms, principal, scopes, worker, epoch, number),
+    gaia.write_pulled_step(
+        n.principal, string_to_array(n.scopes, chr(10)), n.worker::int8, n.epoch::int4, n.subsystem, n.key, n.token, n.verb, n.name,
+        n.value, n.time_ms, $8::bool) w
+order by n.number;

@@ -112,7 +112,10 @@ begin
                     where worker = r.worker and request = r.request and coalesce(taken_at >= now(), false) offset 0
                 ) b
                 cross join lateral (
-                    select coalesce((select octet_length(payload) from gaia.job where subsystem = b.subsystem and key = b.key), 0) as bytes
+                    -- A step also has its name, kind and state.
+                    select coalesce((
+                        select octet_length(payload) + step_bytes + 100 * steps from gaia.job where subsystem = b.subsystem and key = b.key),
+                        0) as bytes
                     offset 0
                 ) j
             ) b

@@ -18,6 +18,10 @@ package struct PulledAttempt: Sendable {
     /// It must not be repeated, and the database may have lost its completion.
     let mayHaveRun: Bool
     let delivery: BacklogDelivery?
+    /// A step that must not be repeated, and has begun without a result.
+    let startedStep: String?
+    /// Whether a step has told this attempt to wait.
+    let isWaiting: Bool
 
     /// From a row of `SQL.pullAttempts`; nil if the claim does not own its job.
     fileprivate init?(_ row: PostgresRow, _ claim: ClaimID, worker: String) throws {
@@ -32,12 +36,13 @@ package struct PulledAttempt: Sendable {
             token: claim.token, attempt: row.get(4), attemptsMax: row.get(5), remaining: nil, age: time(12))
         (self.worker, duration) = try (worker, time(13))
         (isRepeatable, mayHaveRun, cancelReason) = try (row.get(7), row.get(14), row.get(15))
+        (startedStep, isWaiting) = try (row.get(16), row.get(17))
         delivery = try row.delivery(of: claim)
     }
 
     /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
     fileprivate func completion(_ outcome: Outcome, by owner: WorkerEpoch, retryAgeMax: Duration) -> Completion {
-        var outcome = outcome
+        var outcome = isWaiting ? outcome.afterOpenWait : outcome
         if mayHaveRun, case .handedBack = outcome {
             let why =
                 "it was released after a failover or a restore, and may have been completed before; decide with: gaia job resolve"
@@ -45,6 +50,7 @@ package struct PulledAttempt: Sendable {
         } else if let cancelReason {
             outcome = outcome.after(.cancelled(cancelReason), timeout: .zero)
         }
+        if let startedStep { outcome = .failed(.indeterminate(step: startedStep)) }
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
             outcome, attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
@@ -126,7 +132,7 @@ package struct PulledDelivery: Sendable {
 package struct TimedClaim: Sendable {
     package let id: ClaimID
     package let owner: WorkerEpoch
-    /// When its worker last reported progress. It is only compared, and never read as a time.
+    /// Changes when its worker reports progress or a step. It is only compared, and never read as a time.
     package let reportedAt: String?
     /// How long it lasts without progress.
     package let limit: Duration
@@ -201,6 +207,10 @@ extension FleetStore {
                 report.outcomes.allSatisfy({ seen.insert($0.claim.identity).inserted })
             else { continue }
             let isLive: Bool = try actor.get(1)
+            if isLive, let refusal = try Self.refusal(of: report, own) {
+                if isShared { continue }
+                throw refusal
+            }
             receipts[index] = try zip(report.outcomes, own).enumerated().map { number, pair in
                 let (outcome, row) = pair
                 if isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
@@ -213,7 +223,7 @@ extension FleetStore {
                 return .repeated(state, try row.delivery(of: outcome.claim))
             }
         }
-        let noted = owned.filter { reports[$0.report].verb != .complete }.map { (reports[$0.report], $0.outcome) }
+        let noted = owned.filter { $0.completion.settlement.state != .succeeded }.map { (reports[$0.report], $0.outcome) }
         let values =
             Self.values(noted.map { ($0.outcomes[$1].claim, $0.caller.owner, $0.verb) })
             + [.textArray(noted.map { $0.outcomes[$1].note })]
@@ -228,6 +238,19 @@ extension FleetStore {
                 one.attempt, one.completion.settlement, finishedAt: finishedAt, waiters: waiters)
         }
         return receipts
+    }
+
+    /// - Parameter rows: those of `SQL.pullAttempts` for its outcomes.
+    private static func refusal(of report: PullReport, _ rows: ArraySlice<PostgresRow>) throws -> PullRefusal? {
+        guard report.verb == .suspend else { return nil }
+        for (outcome, row) in zip(report.outcomes, rows)
+        where try PulledAttempt(row, outcome.claim, worker: "")?.isWaiting == false {
+            return PullRefusal(
+                .invalid,
+                "\(outcome.claim.identity) has nothing to wait for, so nothing was written; suspend a job only after a step has "
+                    + "answered 'waiting' in this attempt, or else go on with it, or snooze it")
+        }
+        return nil
     }
 
     /// Ends deliveries: see `gaia.settle_pulled`.
@@ -289,7 +312,7 @@ extension FleetStore {
                 .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
             let values = Self.completeArguments(
                 [completion], .textArray([identity.subsystem]), .textArray([identity.key]), name)
-            _ = try await session.pipeline([(Self.completeStatement, values)])
+            _ = try await session.pipeline([(Self.completeStatement, values)] + Self.suspending([completion]))
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }

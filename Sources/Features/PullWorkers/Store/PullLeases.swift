@@ -99,6 +99,11 @@ package struct PullCaller: Sendable {
         (self.credential, self.owner) = (credential, owner)
     }
 
+    /// For ``StepStore``: the principal, the scopes, the worker and the epoch.
+    var texts: [String] {
+        [credential.hash, credential.scopes.joined(separator: "\n"), "\(owner.worker)", "\(owner.epoch)"]
+    }
+
     /// A statement that fails unless the credential can act as the worker and, with `epoch`, the epoch has not ended.
     func check(epoch: Bool = true) -> (PostgresStatement, [PostgresValue]) {
         (SQL.pullCheck, credential.values + [.int64(owner.worker), epoch ? .int32(owner.epoch) : .null])

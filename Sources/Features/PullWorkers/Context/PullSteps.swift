@@ -1,0 +1,139 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+import PostgresClient
+
+/// The member `action` of `/v1/workers/ID/step`.
+private enum StepAction: String, CaseIterable {
+    case record, start, forget, sleep, signal, call
+
+    static let members = ["epoch", "id", "token", "name", "action"]
+
+    /// The further members of its body.
+    var members: [String] {
+        switch self {
+        case .record: ["output", "took_ms"]
+        case .start, .forget: []
+        case .sleep: ["for_ms"]
+        case .signal: ["signal", "within_ms"]
+        case .call: ["job"]
+        }
+    }
+}
+
+/// The steps, sleeps, signals and calls of pull workers. One statement checks the worker and writes the step, and many requests share it.
+extension ContextAPI {
+    func step(worker: Int64, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
+        let json = try RawJSON(repairing: call.body)
+        guard let action = json["action"]?.string.flatMap(StepAction.init) else {
+            let actions = StepAction.allCases.map(\.rawValue).joined(separator: ", ")
+            throw InvalidJobDocument("the body of 'step' must be an object whose 'action' is one of \(actions)")
+        }
+        let body = try DocumentFields(json, of: "the action '\(action)'", known: StepAction.members + action.members)
+        let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
+        let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: Int32(epoch)))
+        let (claim, name) = try (body.claim(), body.required("name") { try body.string($0) })
+        if let flaw = StepLimit.flaw(inName: name) { throw Self.invalid(flaw) }
+        func time(_ member: String) throws -> Duration? {
+            try body.integer(member, 0...Int(JobDocument.delayMax.milliseconds)).map { .milliseconds($0) }
+        }
+        let write: StepWrite
+        switch action {
+        case .record: write = .record(output: body.json("output")?.text ?? "null", took: try time("took_ms") ?? .zero)
+        case .start: write = .start
+        case .forget: write = .forget
+        case .sleep: write = .sleep(try body.required("for_ms", time))
+        case .signal:
+            let signal = try body.string("signal") ?? name
+            if let flaw = StepLimit.flaw(inName: signal) { throw Self.invalid(flaw) }
+            write = .signal(signal, within: try time("within_ms"))
+        case .call:
+            let job = try body.required("job", body.json)
+            return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller), name, claim)
+        }
+        return Self.response(try await send(write, step: name, of: claim, caller), name, claim)
+    }
+
+    /// - Returns: the state of the step, and the step as JSON.
+    private func send(_ write: StepWrite, step name: String, of claim: ClaimID, _ caller: PullCaller) async throws
+        -> (state: String, step: String)
+    {
+        let (answer, result) = try await steps.send(write, step: name, of: claim, sender: caller.texts)
+        switch answer {
+        case "stale":
+            try await retryingOnce { try await web.store.check(caller) }
+            throw Self.stale(claim)
+        case "invalid": throw Self.invalid(result ?? "")
+        case "repeated":
+            throw Problem(
+                .unprocessableContent, code: "step.repeated",
+                "this attempt has recorded the step '\(name)' already, with another output; give each step its own name, "
+                    + "in a loop with a number")
+        default: return (answer, result ?? "{}")
+        }
+    }
+
+    /// Checks the child like one that is enqueued, and then calls it.
+    private func call(_ job: RawJSON, step name: String, of claim: ClaimID, _ worker: PullCaller, _ caller: Caller)
+        async throws -> (state: String, step: String)
+    {
+        func refused(_ reason: String) -> Problem { Self.invalid("the step '\(name)' cannot call its job: \(reason)") }
+        // The ledger makes the key of a child that has none. The checks need one before that.
+        let hasKey = job["key"] != nil
+        let document: JobDocument
+        do {
+            document = try child(hasKey ? job : job.setting(key: #""call""#), after: [], of: claim, caller)
+        } catch let error as InvalidJobDocument {
+            throw refused(error.description)
+        }
+        let type = document.job.type
+        // The caller gets the result. A user's keys reach only that user's jobs.
+        let isOwn = type.subsystem == claim.identity.subsystem && !isBuiltIn(type.subsystem)
+        if !isOwn || (hasKey && caller.user == nil) { try caller.require(Grant("read", type.name)) }
+        try web.unfinished.requireRoom(for: caller)
+        if let reason = try await retryingOnce({ try await web.enqueuer.refusals(of: [document]) })[0] {
+            throw refused(reason)
+        }
+        let line = hasKey ? document.line : RawJSON(unchecked: document.line).setting(key: nil).text
+        do {
+            let answer = try await send(.call(document: line), step: name, of: claim, worker)
+            if let child = RawJSON(unchecked: answer.step)["job"]?.string.flatMap({ JobIdentity($0) }) {
+                web.unfinished.add(document.with { $0.key = child.key }, for: caller)
+            }
+            return answer
+        } catch let error as PostgresError where DatabaseFault.isData(error) {
+            throw refused(error.message)
+        }
+    }
+
+    private static func invalid(_ reason: String) -> Problem {
+        Problem(.unprocessableContent, code: "step.invalid", reason)
+    }
+
+    private static func response(_ answer: (state: String, step: String), _ name: String, _ claim: ClaimID) -> Response {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("key", "\(claim.identity)/\(name)")
+        if answer.state == "waiting" {
+            json.member("next", "end this attempt with 'suspend'; the job is claimed again when the wait is over")
+        }
+        json.endObject()
+        // Joins the two objects.
+        return .json(.ok, Array(answer.step.utf8.dropLast()) + [UInt8(ascii: ",")] + json.bytes.dropFirst())
+    }
+}
+
+extension RawJSON {
+    /// A job document with this JSON as its key, or without a key. Anything but an object stays as it is.
+    fileprivate func setting(key: String?) -> RawJSON {
+        guard let members else { return self }
+        var json = JSONWriter()
+        json.beginObject()
+        for (name, value) in members where name != "key" { json.member(named: name, json: value.text) }
+        if let key { json.member("key", json: key) }
+        json.endObject()
+        return RawJSON(unchecked: json.text)
+    }
+}

@@ -1,0 +1,58 @@
+-- The steps of pull workers. The rules are in the engine's steps.sql; this adds the check of the worker, and the JSON of the protocol.
+
+-- Changes with each progress report, and whenever a step begins or is recorded. So a step extends its claim without a further write.
+create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer) returns text
+language sql immutable as $$ select steps::text || ' ' || steps_started::text || ' ' || coalesce(progress ->> 'at', '') $$;
+
+-- `Step` in openapi.json.
+create or replace function gaia.pulled_step(s gaia.step) returns json
+language plpgsql stable as $$
+declare
+    child constant text := s.child_subsystem || '/' || s.child_key;
+    head constant text := '{"state":"' || s.state || '","kind":"' || s.kind || '"' || coalesce(',"job":' || to_json(child)::text, '');
+begin
+    return (head || case s.state
+        when 'succeeded' then ',"output":' || coalesce(s.output, 'null')
+        when 'timed-out' then ',"error":' || json_build_object('code', 'signal.timed-out', 'message', format(
+            'the step ''%s'' got no signal ''%s'' in time; to wait again: gaia job replay %s/%s --from %s',
+            s.name, s.signal, s.subsystem, s.key, s.name))::text
+        when 'failed' then ',"error":' || json_build_object('code', 'call.failed', 'message', format(
+            'the step ''%s'' has called %s, which did not succeed; to call again: gaia job replay %s/%s --from %s',
+            s.name, child, s.subsystem, s.key, s.name), 'cause', s.output::json)::text
+        else '' end || '}')::json;
+end $$;
+
+-- gaia.write_step, if the principal can act as the worker that has the claim. Unless `answer` says why nothing was written, `result` is
+-- the step as JSON. The check needs no lock, because a token never passes to another worker.
+create or replace function gaia.write_pulled_step(
+    the_principal text, scopes text[], the_worker bigint, the_epoch integer, the_subsystem text, the_key text, the_token bigint,
+    verb text, the_name text, value text, time_ms bigint, is_shared boolean, out answer text, out result text)
+language plpgsql as $$
+declare
+    written record;
+    one gaia.step;
+begin
+    if not exists (
+        select from gaia.worker w, gaia.pull_worker p, gaia.job j
+        where w.id = the_worker and p.worker = the_worker and j.subsystem = the_subsystem and j.key = the_key
+          and (p.principal || '', w.epoch, j.token, j.worker + 0, j.epoch) = (the_principal, the_epoch, the_token, the_worker, the_epoch)
+          and w.state || '' <> 'gone' and gaia.missing_work_grant(scopes, w.subsystems, w.name) is null) then
+        answer := 'stale';
+        return;
+    end if;
+    written := gaia.write_step(the_subsystem, the_key, the_token, verb, the_name, value, time_ms, is_shared);
+    answer := written.answer;
+    if answer in ('stale', 'busy', 'invalid', 'repeated') then
+        result := written.result;
+        return;
+    elsif verb in ('record', 'start', 'forget') then
+        one.kind := 'step';
+        one.state := answer;
+        one.output := written.result;
+    else
+        select * into one from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    end if;
+    result := gaia.pulled_step(one);
+end $$;
+
+revoke execute on function gaia.write_pulled_step from public;
