@@ -12,7 +12,10 @@ package struct PullWorkersFeature: Feature {
     package let name = "pull-workers"
     package let schema: Schema? = Schema(
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
-        functions: [EmbeddedText.pull_leases_sql, EmbeddedText.pull_claims_sql, EmbeddedText.pull_holds_sql, EmbeddedText.pull_steps_sql])
+        functions: [
+            EmbeddedText.pull_leases_sql, EmbeddedText.pull_claims_sql, EmbeddedText.pull_holds_sql,
+            EmbeddedText.pull_steps_sql,
+        ])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
 
     package init() {}

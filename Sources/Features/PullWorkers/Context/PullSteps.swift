@@ -112,7 +112,8 @@ extension ContextAPI {
         Problem(.unprocessableContent, code: "step.invalid", reason)
     }
 
-    private static func response(_ answer: (state: String, step: String), _ name: String, _ claim: ClaimID) -> Response {
+    private static func response(_ answer: (state: String, step: String), _ name: String, _ claim: ClaimID) -> Response
+    {
         var json = JSONWriter()
         json.beginObject()
         json.member("key", "\(claim.identity)/\(name)")

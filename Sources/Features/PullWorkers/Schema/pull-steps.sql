@@ -19,6 +19,9 @@ begin
         when 'failed' then ',"error":' || json_build_object('code', 'call.failed', 'message', format(
             'the step ''%s'' has called %s, which did not succeed; to call again: gaia job replay %s/%s --from %s',
             s.name, child, s.subsystem, s.key, s.name), 'cause', s.output::json)::text
+        when 'erased' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
+            'the result of the step ''%s'' was erased; to run it again: gaia job replay %s/%s --from %s',
+            s.name, s.subsystem, s.key, s.name))::text
         else '' end || '}')::json;
 end $$;
 
@@ -45,7 +48,7 @@ begin
     if answer in ('stale', 'busy', 'invalid', 'repeated') then
         result := written.result;
         return;
-    elsif verb in ('record', 'start', 'forget') then
+    elsif verb in ('record', 'start', 'forget') and answer <> 'erased' then
         one.kind := 'step';
         one.state := answer;
         one.output := written.result;

@@ -223,7 +223,9 @@ extension FleetStore {
                 return .repeated(state, try row.delivery(of: outcome.claim))
             }
         }
-        let noted = owned.filter { $0.completion.settlement.state != .succeeded }.map { (reports[$0.report], $0.outcome) }
+        let noted = owned.filter { $0.completion.settlement.state != .succeeded }.map {
+            (reports[$0.report], $0.outcome)
+        }
         let values =
             Self.values(noted.map { ($0.outcomes[$1].claim, $0.caller.owner, $0.verb) })
             + [.textArray(noted.map { $0.outcomes[$1].note })]
