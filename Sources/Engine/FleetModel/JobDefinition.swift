@@ -59,7 +59,7 @@ public struct InvalidParameters: Error, Sendable, CustomStringConvertible {
     public init(_ description: String) { self.description = description }
 }
 
-/// The job that a handler runs, and what the fleet offers the handler: progress reports, locks and limits.
+/// The job that a handler runs, and what the fleet offers the handler: steps, progress reports, locks and limits.
 public struct JobContext: Sendable {
     /// The context of the current handler, also in its child tasks. Nil outside of handlers. Log lines use it to name their job.
     @TaskLocal public static var current: JobContext?
@@ -84,6 +84,8 @@ public struct JobContext: Sendable {
     public let limits: any JobLimits
     /// Used by ``enqueue(_:after:before:always:)`` and ``upstream(_:)``.
     let workflows: (any JobWorkflows)?
+    /// Used by steps, sleeps, signals and calls.
+    let steps: AttemptSteps?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
     var middleware: [any JobMiddleware] = []
 
@@ -113,17 +115,19 @@ public struct JobContext: Sendable {
     ///   - locks: the source of locks. The default works without a fleet.
     ///   - limits: the source of limits. The default works without a fleet and limits nothing.
     ///   - workflows: enqueues jobs and reads upstream results. Without it, both throw.
+    ///   - steps: records steps. Without it, they throw.
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
     package init(
         type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
-        workflows: (any JobWorkflows)? = nil,
+        workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         confirm: @escaping @Sendable () async throws -> Void = {},
         report: @escaping @Sendable (JobProgress) -> Void = { _ in }
     ) {
         self.limits = limits
         self.workflows = workflows
+        self.steps = steps
         self.confirm = confirm
         self.report = report
         self.type = type
@@ -205,11 +209,11 @@ public struct JobDefinition: Sendable {
             return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await run(context) }
         }
 
-        /// Turns an error that the handler threw into a failure. A `JobFailure` is used as it is. If the job is not repeatable,
-        /// any other error means that nobody knows whether the job took effect.
+        /// Turns an error that the handler threw into a failure. A `JobFailure` or a `StepError` is used as it is. If the job is not
+        /// repeatable, any other error means that nobody knows whether the job took effect.
         package func failure(of error: any Error) -> JobFailure {
             let failure = JobFailure(error)
-            if isRepeatable || error is JobFailure { return failure }
+            if isRepeatable || error is JobFailure || error is StepError { return failure }
             return JobFailure(
                 .unsafe, code: failure.code,
                 message: "the job may have taken effect, and it is not safe to repeat: \(failure.message)")
@@ -307,7 +311,16 @@ public struct JobDefinition: Sendable {
                 var context = context
                 context.middleware += middleware
                 return try await JobContext.$current.withValue(context) { [context] in
-                    try await middleware[...].run(context) { RawJSON(unchecked: try await job(context)) }.text
+                    try await middleware[...].run(context) {
+                        // Middleware sees a suspension as such, even if the handler has caught or wrapped it.
+                        let output: String
+                        do { output = try await job(context) } catch {
+                            let isUnsafe = (error as? JobFailure)?.kind == .unsafe
+                            throw context.steps?.isSuspended == true && !isUnsafe ? JobSuspension() : error
+                        }
+                        if context.steps?.isSuspended == true { throw JobSuspension() }
+                        return RawJSON(unchecked: output)
+                    }.text
                 }
             }
         }

@@ -129,11 +129,13 @@ public struct JobDocument: Sendable, Equatable {
 
 extension JobDocument {
     /// The job as a line of a file.
-    package var line: String {
+    package var line: String { line(hasKey: true) }
+
+    func line(hasKey: Bool) -> String {
         var text = JSONWriter()
         text.beginObject()
         text.member("type", job.type.name)
-        text.member("key", job.key)
+        if hasKey { text.member("key", job.key) }
         text.member("payload", json: payload)
         if let delay { text.member("delay_ms", delay.milliseconds) }
         if let cron {

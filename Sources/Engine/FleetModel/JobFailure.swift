@@ -58,7 +58,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     /// What went wrong, for people.
     public var description: String { "\(code): \(message)" }
 
-    /// Converts any error. Errors of locks, limits, claims and workflows keep their meaning; unknown errors are transient.
+    /// Converts any error. Errors of locks, limits, claims, workflows and steps keep their meaning; unknown errors are transient.
     public init(_ error: any Error) {
         switch error {
         case let failure as JobFailure: self = failure
@@ -66,6 +66,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
         case let error as LimitError: self = error.failure
         case let error as ClaimLost: self = error.failure
         case let error as WorkflowError: self = error.failure
+        case let error as StepError: self = error.failure
         case is CancellationError:
             self.init(.transient, code: "cancelled", message: "the handler was cancelled before it could finish")
         default: self.init(.transient, code: "\(Swift.type(of: error))", message: "\(error)")
