@@ -40,6 +40,8 @@ final class Dashboard: Sendable {
         action("replay group") { try $0.replayGroup() }
         action("stop replay") { $0.stopReplay() }
         action("drop group") { try $0.dropGroup() }
+        action("cancel run") { $0.cancelRun() }
+        action("retry run") { $0.retryRun() }
         action("pause") { $0.pause() }
         action("resume") { $0.resume() }
         action("pause schedule") { $0.pauseSchedule(true) }
@@ -67,6 +69,8 @@ final class Dashboard: Sendable {
         return [
             overview, jobs,
             PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
+            PageRoute("/runs", menu: "Runs", needs: .grant(.view), page: { try await self.pages($0).runsPage() }),
+            PageRoute("/run", needs: .grant(.view), page: { try await self.pages($0).runPage() }),
             PageRoute(
                 "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),

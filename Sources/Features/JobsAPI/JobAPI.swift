@@ -60,6 +60,7 @@ package final class JobAPI: WebPart {
             + context.routes([
                 ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
                 ListFailures.self,
+                ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,
                 SetMode.self, ListBacklogs.self, SetWeight.self, SkipJob.self,

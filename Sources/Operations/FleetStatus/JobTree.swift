@@ -5,7 +5,7 @@ import FleetStore
 /// the same type and state share a line, and only some branches are followed.
 package struct JobTree: Encodable, Sendable {
     /// One job, or a number of jobs.
-    package struct Line: Encodable, Sendable {
+    package struct Line: Codable, Sendable {
         /// 0 for the direct neighbours of the tree's job.
         package let depth: Int
         /// `SUBSYSTEM/KEY`; nil for a group.
@@ -18,6 +18,11 @@ package struct JobTree: Encodable, Sendable {
 
         /// What follows the name and the state.
         package var details: String { [type, always ? "always" : nil, note].compactMap { $0 }.joined(separator: ", ") }
+
+        package var text: PrintableText {
+            let words = [job ?? Format.jobs(count), state ?? "", details].filter { !$0.isEmpty }
+            return "    \(String(repeating: "│ ", count: depth))├ \(words.joined(separator: "  "))"
+        }
     }
 
     let job: String
@@ -41,10 +46,7 @@ package struct JobTree: Encodable, Sendable {
         if parts.isEmpty { text.append("  It is not part of a workflow.") }
         for (title, lines) in parts {
             text.append("  \(title)")
-            for line in lines {
-                let words = [line.job ?? Format.jobs(line.count), line.state ?? "", line.details].filter { !$0.isEmpty }
-                text.append("    \(String(repeating: "│ ", count: line.depth))├ \(words.joined(separator: "  "))")
-            }
+            text += lines.map(\.text)
         }
         return text.joined(separator: "\n")
     }

@@ -35,8 +35,9 @@ extension PageContext {
         // `gaia forget` finds a user by the principal.
         let id = try await store.beginAction(verb, on: action.target, by: user.user == nil ? user.name : user.principal)
         let outcome: String?
-        do { outcome = try await action.perform() } catch  where error is PageError || DatabaseFault.isData(error) {
-            try await store.endAction(id, outcome: "Refused.")
+        do { outcome = try await action.perform() } catch {
+            let isRefusal = error is PageError || (error as? Problem).map { $0.status.code < 500 } == true
+            if isRefusal || DatabaseFault.isData(error) { try await store.endAction(id, outcome: "Refused.") }
             throw error
         }
         try await store.endAction(id, outcome: outcome ?? "Nothing was changed.")

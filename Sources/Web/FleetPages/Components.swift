@@ -4,6 +4,17 @@ import FleetStatus
 /// The colour and the symbol of a state. The style sheet has a class for each.
 package enum Tone: String {
     case good, bad, warning, note, active
+
+    /// For the state of a job, a run or another thing that has one.
+    package init(state: String) {
+        switch state {
+        case "succeeded", "done": self = .good
+        case "discarded", "failed", "dead-lettered": self = .bad
+        case "retrying", "indeterminate", "blocked": self = .warning
+        case "running", "cancelling": self = .active
+        default: self = .note
+        }
+    }
 }
 
 /// The parts that pages are made of.
@@ -46,15 +57,7 @@ extension HTML {
         "<span class='badge \(tone.rawValue)'>\(word)</span>"
     }
 
-    package static func state(_ name: String) -> HTML {
-        switch name {
-        case "succeeded", "done": badge(name, .good)
-        case "discarded", "failed", "dead-lettered": badge(name, .bad)
-        case "retrying", "indeterminate", "blocked": badge(name, .warning)
-        case "running": badge(name, .active)
-        default: badge(name, .note)
-        }
-    }
+    package static func state(_ name: String) -> HTML { badge(name, Tone(state: name)) }
 
     package static func notice(_ tone: Tone, _ content: HTML) -> HTML {
         "<div class='notice \(tone.rawValue)'><div>\(content)</div></div>"
@@ -72,6 +75,28 @@ extension HTML {
 
     package static func link(toRun name: String) -> HTML {
         "<a href='\(address("/run", ["name": name]))'>\(name, max: 200)</a>"
+    }
+
+    package static func tree(_ lines: [JobTree.Line], bytesMax: Int = 35_000) -> HTML {
+        var bytes = 0
+        let items = lines.map { line -> HTML in
+            var name: HTML = "\(line.job ?? Format.jobs(line.count), max: 120)"
+            if let job = line.job, line.state != "absent", line.state != "dead-lettered" {
+                name = "<a href='\(address("/job", ["id": job]))'>\(name)</a>"
+            }
+            return """
+                <li>\(for: 0..<line.depth, { _ in "<i></i>" })<span>\(name) \(with: line.state, { HTML.state($0) }) \
+                <small>\(line.details, max: 200)</small></span></li>
+                """
+        }
+        let shown = items.prefix {
+            bytes += $0.text.utf8.count
+            return bytes <= bytesMax
+        }
+        return """
+            <ul class='tree'>\(for: shown, { $0 })</ul>\
+            \(if: shown.count < items.count, "<p class='hint'>\(items.count - shown.count) more lines are not shown.</p>")
+            """
     }
 
     package static func meter(_ used: Int, of all: Int) -> HTML {

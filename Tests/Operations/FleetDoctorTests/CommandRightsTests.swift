@@ -193,6 +193,7 @@ private struct Bench {
             return "shown"
         case "NAME": return "nightly"
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()
+        case "RUN": return try await waitingRun(isCancelled: command.hasPrefix("gaia run retry"))
         case "MESSAGE": return try await deadMessage()
         default: return word
         }
@@ -209,6 +210,14 @@ private struct Bench {
             environment: roles.place.environment)
         #expect(run.status == .exited(0), "\(run.output)")
         return key
+    }
+
+    private func waitingRun(isCancelled: Bool) async throws -> String {
+        var job = Job(type: "gaia.noop.v1", key: "run-\(UUID().uuidString)", payload: Array("{}".utf8))
+        job.run = job.key
+        _ = try await fleet.store.schedule([ScheduleRequest(job: job, payload: "{}", delay: .seconds(3_600))])
+        if isCancelled { _ = try await fleet.store.cancelRun(job.key, reason: "to retry it") }
+        return job.key
     }
 
     /// Creates a job that is discarded and succeeds if it is replayed.

@@ -13,6 +13,7 @@ struct HTTPAPIContractTests {
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
             (["jobs", "schedules", "registry", "service"], 20), (["workers"], 10), (["control"], 13),
+            (["runs"], 4),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)

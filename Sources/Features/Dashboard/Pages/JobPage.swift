@@ -53,7 +53,7 @@ extension DashboardPages {
                 <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, version(record)))</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
-                \(for: tree.parts, { HTML.section($0.title, branches($0.lines)) })
+                \(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
                 \(HTML.section("Details", details(record)))</div></div>
@@ -75,20 +75,6 @@ extension DashboardPages {
             "<li>\($0.what, max: bytes)<small>\($0.at)</small></li>"
         }
         return "<ol class='timeline'>\(for: items, { $0 })</ol>"
-    }
-
-    private func branches(_ lines: [JobTree.Line]) -> HTML {
-        let items = lines.map { line -> HTML in
-            var name: HTML = "\(line.job ?? Format.jobs(line.count), max: 120)"
-            if let job = line.job, line.state != "absent", line.state != "dead-lettered" {
-                name = "<a href='\(address("/job", ["id": job]))'>\(name)</a>"
-            }
-            return """
-                <li>\(for: 0..<line.depth, { _ in "<i></i>" })<span>\(name) \(with: line.state, { HTML.state($0) }) \
-                <small>\(line.details, max: 200)</small></span></li>
-                """
-        }
-        return "<ul class='tree'>\(for: items, { $0 })</ul>"
     }
 
     private func details(_ record: JobRecord) -> HTML {

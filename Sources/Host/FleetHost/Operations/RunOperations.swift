@@ -1,0 +1,259 @@
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+// A run can hold jobs of any type and subject, and whoever can enqueue can add one. So having a job in a run gives no right to it:
+// these operations need grants that cover all jobs.
+
+/// A ``RunSummary`` for commands and clients.
+package struct RunView: Codable, Sendable {
+    package struct Cancellation: Codable, Sendable {
+        package let at, reason: String
+        /// Whether clean-up jobs are cancelled too.
+        package let all: Bool
+    }
+
+    package let name, state: String
+    package let jobs, ended: Int
+    package let counts: [String: Int]
+    /// Whether the run has more jobs than were counted.
+    package let isCut: Bool
+    package let startedAt, finishedAt: String?
+    package let cancellation: Cancellation?
+
+    enum CodingKeys: String, CodingKey {
+        case name, state, jobs, ended, counts, cancellation
+        case isCut = "is_cut"
+        case startedAt = "started_at"
+        case finishedAt = "finished_at"
+    }
+
+    init(_ run: RunSummary) {
+        (name, state, jobs, ended, counts) = (run.name, run.state.rawValue, run.jobs, run.endedJobs, run.counts)
+        (isCut, startedAt, finishedAt) = (run.isCut, run.startedAt, run.finishedAt)
+        cancellation = run.cancellation.map {
+            Cancellation(at: $0.requestedAt, reason: $0.reason, all: $0.includesCleanup)
+        }
+    }
+
+    /// ``counts`` in the order of a progress bar: the jobs that have ended come first.
+    package var parts: [(state: String, count: Int)] {
+        let first = ["succeeded", "skipped", "discarded", "indeterminate", "cancelled", "running", "retrying"]
+        return (first + counts.keys.filter { !first.contains($0) }.sorted()).compactMap { state in
+            counts[state].map { (state, $0) }
+        }
+    }
+
+    package var progress: String {
+        "\(Format.count(ended)) of \(isCut ? "the newest " : "")\(Format.jobs(jobs)) ended"
+    }
+}
+
+package struct ListRuns: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let runs: [RunView]
+        /// The value of `after` for the next page. Nil at the end.
+        package let next: String?
+    }
+
+    package static let endpoint = Endpoint(.get, "/v1/runs", needs: .grant(.view), members: ["prefix", "after"])
+    let prefix: String?
+    package var after: String?
+
+    package init(prefix: String?, after: String? = nil) { (self.prefix, self.after) = (prefix, after) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        guard ![prefix, after].contains(where: { $0?.utf8.contains(0) == true }) else {
+            throw Problem.badRequest("a filter cannot contain a NUL character")
+        }
+        do {
+            let list = try await context.store.runs(prefix: prefix ?? "", after: after)
+            return Answer(runs: list.runs.map(RunView.init), next: list.next)
+        } catch is InvalidRunCursor {
+            throw Problem.badRequest("'after' must be the 'next' of the same search")
+        }
+    }
+}
+
+package struct ShowRun: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let run: RunView
+        /// The first ``RunDetails/failuresMax``.
+        package let failures: [FailedJob]
+        package let tree: [JobTree.Line]
+
+        /// The failed jobs that are not among ``failures``.
+        package var furtherFailures: Int {
+            max(0, run.counts["discarded", default: 0] + run.counts["indeterminate", default: 0] - failures.count)
+        }
+    }
+
+    package struct FailedJob: Codable, Sendable {
+        /// `SUBSYSTEM/KEY`
+        package let job: String
+        package let type, state: String
+        /// The message is nil if the caller cannot read the jobs of the type.
+        package let code, message: String?
+        package let remedy: String
+    }
+
+    package static let endpoint = Endpoint(.get, "/v1/runs/{name}", needs: .grant(.view))
+    private static let messageMax = 500
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package func check(in _: OperationContext) throws { try checkRun(name) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
+        let failures = details.failures.map { job in
+            let message = job.errorMessage.map { String(String.UnicodeScalarView($0.unicodeScalars.prefix(Self.messageMax))) }
+            return FailedJob(
+                job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
+                message: context.hides(job.type) ? nil : message, remedy: remedy(for: job))
+        }
+        let tree = RunTree(details.jobs, total: details.summary.jobs)
+        return Answer(run: RunView(details.summary), failures: failures, tree: tree.lines)
+    }
+
+    private func remedy(for job: RunJob) -> String {
+        let identity = shellWord(job.identity.description)
+        if job.state == JobState.indeterminate.rawValue {
+            return "find out whether it took effect, and resolve it; to see how: gaia job explain \(identity)"
+        }
+        if job.errorCode == "step.undecodable" { return "gaia job replay \(identity) --from STEP" }
+        return "fix the cause, then: gaia run retry \(shellWord(name))"
+    }
+}
+
+package struct CancelRun: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let name: String
+        /// False if the ledger has no job of the run yet.
+        package let known: Bool
+        /// Jobs that have ended now; running jobs that were told to stop; and clean-up jobs that are left to run.
+        package let cancelled, requested, spared: Int
+        /// False if the leader cancels further jobs.
+        package let complete: Bool
+
+        package var text: String {
+            guard known else {
+                return "The ledger has no job of this run. Jobs that arrive are cancelled, until you retry the run."
+            }
+            var parts = ["Cancelled \(Format.jobs(cancelled))."]
+            if requested > 0 { parts.append("Told the workers of \(Format.jobs(requested)) to stop.") }
+            if !complete { parts.append("The dispatcher cancels the rest.") }
+            if spared > 0 { parts.append("Left \(Format.jobs(spared)) to clean up.") }
+            return (parts + ["Jobs that arrive later are cancelled too."]).joined(separator: " ")
+        }
+    }
+
+    private static let everyJob = Grant("cancel", "*")
+    package static let endpoint = Endpoint(
+        .post, "/v1/runs/{name}/cancel", needs: .grant(everyJob), members: ["reason", "all"])
+    let name: String
+    let reason: String?
+    let all: Bool?
+
+    /// - Parameter all: whether to cancel clean-up jobs too.
+    package init(_ name: String, reason: String, all: Bool) { (self.name, self.reason, self.all) = (name, reason, all) }
+
+    package var change: Change? { Change("cancel run", on: name) }
+
+    package func check(in context: OperationContext) throws {
+        try context.require(Self.everyJob)
+        // A user's `cancel:*` holds only for that user's jobs.
+        if context.confinedUser != nil { try context.require(.operate) }
+        try checkRun(name)
+        try checkReason(reason)
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let answer = try await context.store.cancelRun(
+            name, reason: reason ?? "cancelled over HTTP", includesCleanup: all ?? false)
+        return Answer(
+            name: name, known: answer.isKnown, cancelled: answer.cancelled, requested: answer.requested,
+            spared: answer.spared, complete: answer.isComplete)
+    }
+
+    package func outcome(of answer: Answer) -> String? { answer.text }
+}
+
+/// Runs the failed and the cancelled jobs of a run again.
+package struct RetryRun: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let name: String
+        /// Jobs that run again; jobs that must be resolved; and erased or replaced jobs, which stay as they are.
+        package let retried, indeterminate, leftOut: Int
+        package let wasCancelled: Bool
+
+        enum CodingKeys: String, CodingKey {
+            case name, retried, indeterminate
+            case leftOut = "left_out"
+            case wasCancelled = "was_cancelled"
+        }
+
+        package var text: String {
+            var parts = ["Retried \(Format.jobs(retried))."]
+            if wasCancelled { parts.append("The run is no longer cancelled.") }
+            if indeterminate > 0 { parts.append("Indeterminate, for gaia job resolve: \(Format.jobs(indeterminate)).") }
+            if leftOut > 0 { parts.append("Erased or replaced, and left out: \(Format.jobs(leftOut)).") }
+            return parts.joined(separator: " ")
+        }
+    }
+
+    package static let endpoint = Endpoint(.post, "/v1/runs/{name}/retry", needs: .grant(.operate))
+    let name: String
+
+    package init(_ name: String) { self.name = name }
+
+    package var change: Change? { Change("retry run", on: name) }
+
+    package func check(in _: OperationContext) throws { try checkRun(name) }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
+        let stopped = (details.failures + details.jobs).filter { ["discarded", "cancelled"].contains($0.state) }
+        try context.settings.features.require(subsystems: Set(stopped.map(\.identity.subsystem)).sorted())
+        let answer = try await context.store.retryRun(name)
+        switch answer.outcome {
+        case .unknown: throw unknownRun(name)
+        case .busy:
+            let job = answer.busyJob?.description ?? "a job of the run"
+            throw Problem(.conflict, "\(job) is still stopping or cleaning up; retry the run when it has ended")
+        case .retried: break
+        }
+        guard answer.retried > 0 || answer.wasCancelled else {
+            let advice = answer.indeterminate > 0 ? "resolve its indeterminate jobs; " : ""
+            throw Problem(
+                .conflict, "the run has no job that can be retried; \(advice)see: gaia run show \(shellWord(name))")
+        }
+        return Answer(
+            name: name, retried: answer.retried, indeterminate: answer.indeterminate, leftOut: answer.leftOut,
+            wasCancelled: answer.wasCancelled)
+    }
+
+    package func outcome(of answer: Answer) -> String? { answer.text }
+}
+
+private func checkRun(_ name: String) throws {
+    if let flaw = Job.flaw(inRun: name) { throw Problem.badRequest(flaw) }
+}
+
+private func unknownRun(_ name: String) -> Problem {
+    Problem(
+        .notFound,
+        "the ledger has no run '\(name)'; its jobs may still be in a queue, or retention has deleted them: gaia run list")
+}
+
+/// For commands that people copy. Whoever enqueues a job chooses its key and its run.
+private func shellWord(_ text: String) -> String {
+    let isPlain = text.unicodeScalars.allSatisfy {
+        $0.isASCII && ($0.properties.isAlphabetic || "0123456789/._:-".unicodeScalars.contains($0))
+    }
+    let escaped = text.unicodeScalars.map { $0 == "'" ? #"'\''"# : String($0) }.joined()
+    return (text.hasPrefix("-") ? "-- " : "") + (isPlain ? text : "'\(escaped)'")
+}

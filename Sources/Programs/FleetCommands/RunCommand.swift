@@ -1,0 +1,146 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+import FleetStatus
+
+/// `gaia run`
+struct RunCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "run", abstract: "Find, show, cancel or retry runs: the jobs of one pipeline.",
+        discussion: "To start a run: gaia enqueue --run NAME. Each tick of a schedule starts one too.",
+        subcommands: [List.self, Show.self, Cancel.self, Retry.self])
+
+    /// `gaia run list`
+    struct List: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "List the runs, the newest first.",
+            discussion: "It does not count jobs that are still only in a queue.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Option(name: .long, help: "The start of the name.")
+        var prefix: String?
+        @Option(name: .long, help: "The maximum number to list.")
+        var limit = 50
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func validate() throws {
+            guard (1...100_000).contains(limit) else { throw ValidationError("--limit must be from 1 to 100000") }
+        }
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                var request = ListRuns(prefix: prefix)
+                var runs: [RunView] = []
+                repeat {
+                    let answer = try await loaded.perform(request)
+                    runs += answer.runs.prefix(limit - runs.count)
+                    request.after = answer.next
+                } while request.after != nil && runs.count < limit
+                if json { return Terminal.print(try Terminal.json(runs)) }
+                if runs.isEmpty { return Terminal.print("no runs found") }
+                let rows = runs.map { [$0.name, $0.state, $0.progress, $0.startedAt ?? "-", $0.finishedAt ?? "-"] }
+                Terminal.print(Terminal.table(["run", "state", "progress", "started", "finished"], rows))
+            }
+        }
+    }
+
+    /// `gaia run show`
+    struct Show: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Show the progress of a run, its failures and the tree of its jobs.",
+            discussion: """
+                Many jobs with the same type and state share a line. To see each one: gaia job list --run NAME. Exit status 66 if \
+                the ledger has no such run.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The run's name.")
+        var name: String
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let answer = try await settings.load().perform(ShowRun(name))
+                Terminal.print(json ? try Terminal.json(answer) : Self.text(answer))
+            }
+        }
+
+        private static func text(_ answer: ShowRun.Answer) -> PrintableText {
+            let run = answer.run
+            let counts = run.parts.map { "\(Format.count($0.count)) \($0.state)" }.joined(separator: ", ")
+            let facts: [(String, String?)] = [
+                ("state", run.state), ("progress", "\(Progress.bar(run.ended, of: run.jobs)) \(run.progress)"),
+                ("jobs", counts.isEmpty ? nil : counts), ("started", run.startedAt), ("finished", run.finishedAt),
+                ("cancelled", run.cancellation.map { "\($0.at)\($0.all ? ", with its clean-up" : ""): \($0.reason)" }),
+            ]
+            var lines: [PrintableText] = ["\(run.name)"]
+            lines += facts.compactMap { name, value in value.map { Terminal.field(name, $0, width: 11) } }
+            if !answer.failures.isEmpty { lines.append("  Failures") }
+            for (index, failure) in answer.failures.enumerated() {
+                let error = [failure.code, failure.message].compactMap(\.self).joined(separator: ": ")
+                lines.append("    \(failure.job)  \(failure.state)  \(error)")
+                // Jobs in a row can share a remedy.
+                if answer.failures.dropFirst(index + 1).first?.remedy != failure.remedy {
+                    lines.append("      → \(failure.remedy)")
+                }
+            }
+            if answer.furtherFailures > 0 { lines.append("    and \(Format.count(answer.furtherFailures)) more") }
+            if !answer.tree.isEmpty { lines.append("  Jobs") }
+            return (lines + answer.tree.map(\.text)).joined(separator: "\n")
+        }
+    }
+
+    /// `gaia run cancel`
+    struct Cancel: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Cancel the jobs of a run.",
+            discussion: """
+                It also reaches jobs that are still in a queue or are added later, so the ledger need not know the run yet. \
+                Clean-up jobs still run, after the others have stopped. 'gaia run retry' ends the cancellation.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The run's name.")
+        var name: String
+        @Flag(name: .long, help: "Cancel its clean-up jobs too.")
+        var all = false
+        @Option(name: .long, help: "The reason; it is part of each job's result.")
+        var reason = "cancelled by an operator"
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let answer = try await settings.load().perform(CancelRun(name, reason: reason, all: all))
+                Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
+            }
+        }
+    }
+
+    /// `gaia run retry`
+    struct Retry: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Run the failed and the cancelled jobs of a run again, under their keys.",
+            discussion: """
+                Exit status 66 if the ledger has no such run; 65 if there is nothing to retry, or a job is still stopping or \
+                cleaning up.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The run's name.")
+        var name: String
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let answer = try await settings.load().perform(RetryRun(name))
+                Terminal.print(json ? try Terminal.json(answer) : "\(name): \(answer.text)")
+            }
+        }
+    }
+}
