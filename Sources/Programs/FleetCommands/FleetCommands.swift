@@ -20,7 +20,13 @@ package enum FleetCommands {
 
     private static let engine: [(name: String, commands: [any ParsableCommand.Type])] = [
         ("Process", [UpCommand.self, WorkerCommand.self, DispatcherCommand.self, WebCommand.self]),
-        ("Job", [EnqueueCommand.self, JobCommand.self, RunCommand.self, DeadCommand.self, CronCommand.self, TypesCommand.self]),
+        (
+            "Job",
+            [
+                EnqueueCommand.self, JobCommand.self, RunCommand.self, DeadCommand.self, CronCommand.self,
+                TypesCommand.self,
+            ]
+        ),
         ("Control", [PauseCommand.self, ResumeCommand.self, BacklogCommand.self, LimitCommand.self, LockCommand.self]),
         ("Monitoring", [StatusCommand.self, TopCommand.self, DoctorCommand.self, ProfileCommand.self]),
         ("Access and privacy", [TokenCommand.self, ForgetCommand.self]),

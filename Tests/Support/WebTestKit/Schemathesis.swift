@@ -38,7 +38,8 @@ package enum Schemathesis {
                     "\(fleet.url)/openapi.json", "--header",
                     "Authorization: Bearer \(isPull ? pull.secret : HTTPFleet.token)",
                     "--include-tag-regex", "^(\(tags.joined(separator: "|")))$", "--phases",
-                    isPull || tags == ["control"] || tags == ["runs"] ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
+                    isPull || tags == ["control"] || tags == ["runs"]
+                        ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
                     "--checks", "all", "--max-examples", "20", "--seed", "1", "--generation-database", "none",
                     "--request-timeout", "240", "--no-color",
                     // This check is about the speed of the machine.

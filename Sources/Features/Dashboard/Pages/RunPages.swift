@@ -39,7 +39,9 @@ extension DashboardPages {
         let actions = try await store.actions(on: run.name, atMost: Self.rowsMax).filter { $0.verb.hasSuffix(" run") }
         let all: HTML = "<a href='\(address("/jobs", ["run": run.name]))'>All jobs</a>"
         let cancellation: HTML? = run.cancellation.map {
-            .notice(.note, "<b>Cancelled \(HTML.time($0.at))\(if: $0.all, ", with its clean-up")</b> \($0.reason, max: 500)")
+            .notice(
+                .note, "<b>Cancelled \(HTML.time($0.at))\(if: $0.all, ", with its clean-up")</b> \($0.reason, max: 500)"
+            )
         }
         return WebPage(
             title: PrintableText.escaped(run.name), menu: "/runs",

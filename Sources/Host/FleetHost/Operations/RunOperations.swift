@@ -110,7 +110,9 @@ package struct ShowRun: FleetOperation {
     package func run(in context: OperationContext) async throws -> Answer {
         guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
         let failures = details.failures.map { job in
-            let message = job.errorMessage.map { String(String.UnicodeScalarView($0.unicodeScalars.prefix(Self.messageMax))) }
+            let message = job.errorMessage.map {
+                String(String.UnicodeScalarView($0.unicodeScalars.prefix(Self.messageMax)))
+            }
             return FailedJob(
                 job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
                 message: context.hides(job.type) ? nil : message, remedy: remedy(for: job))
@@ -246,7 +248,8 @@ private func checkRun(_ name: String) throws {
 private func unknownRun(_ name: String) -> Problem {
     Problem(
         .notFound,
-        "the ledger has no run '\(name)'; its jobs may still be in a queue, or retention has deleted them: gaia run list")
+        "the ledger has no run '\(name)'; its jobs may still be in a queue, or retention has deleted them: gaia run list"
+    )
 }
 
 /// For commands that people copy. Whoever enqueues a job chooses its key and its run.
