@@ -106,7 +106,7 @@ extension AMQPMessage {
 /// subject nor the message of an error, and a job with a subject reports its progress without the note. The ledger has them.
 package struct JobEvent: Sendable {
     package enum Kind: String, Sendable {
-        case retrying, snoozed, progress, discarded, cancelled, indeterminate
+        case retrying, snoozed, suspended, progress, discarded, cancelled, indeterminate
 
         /// The event for a final state. Nil for success, which only has a result.
         package init?(ending state: JobState) {
@@ -170,7 +170,8 @@ extension Settlement {
             switch self {
             case .retry(_, let delay, _): (.retrying, delay)
             case .snooze(let delay): (.snoozed, delay)
-            case .awaitLimit, .suspend: (nil, nil)
+            case .suspend: (.suspended, nil)
+            case .awaitLimit: (nil, nil)
             case .succeed, .discard, .cancel, .markIndeterminate, .handBack: (JobEvent.Kind(ending: state), nil)
             }
         var events: [AMQPMessage] = []

@@ -209,9 +209,8 @@ package final class AttemptSteps: Sendable {
         let intent = try await write(.start, step: name)
         guard intent == .started else { return intent }
         let mayRun = state.withLock { state in
-            if state.isClosed || Task.isCancelled { return false }
             state.started[ExactText(name)] = (name, "it was still running when the attempt ended")
-            return true
+            return !state.isClosed && !Task.isCancelled
         }
         var hadNoEffect = !mayRun
         do {
@@ -228,9 +227,8 @@ package final class AttemptSteps: Sendable {
             state.withLock { $0.started[ExactText(name)] = nil }
             return answer
         } catch  where hadNoEffect {
-            // If this write fails, the next claim finds the intent.
-            state.withLock { $0.started[ExactText(name)] = nil }
             _ = try await write(.forget, step: name)
+            state.withLock { $0.started[ExactText(name)] = nil }
             throw error
         }
     }

@@ -1,3 +1,4 @@
+import FleetModel
 import Synchronization
 
 /// The task in which a handler runs. It is not the child of a task group, because it must be cancelled alone. `cancel()` can be
@@ -6,6 +7,9 @@ package final class HandlerTask: Sendable {
     private let state = Mutex((task: Task<Void, Never>?.none, isCancelled: false, hasEnded: false))
     /// Its spans, if it is traced.
     let trace = Mutex<AttemptTrace?>(nil)
+
+    /// Nil until the handler begins.
+    let steps = Mutex<AttemptSteps?>(nil)
 
     func set(_ task: Task<Void, Never>) {
         let isCancelled = state.withLock { state in

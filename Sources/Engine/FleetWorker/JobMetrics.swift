@@ -23,7 +23,7 @@ package final class JobMetrics: Sendable {
     }
 
     enum Outcome: String, CaseIterable {
-        case succeeded, retried, snoozed, discarded, cancelled, indeterminate, fenced, limited
+        case succeeded, retried, snoozed, suspended, discarded, cancelled, indeterminate, fenced, limited
         case handedBack = "handed-back"
 
         init(_ settlement: Settlement) {
@@ -31,7 +31,8 @@ package final class JobMetrics: Sendable {
                 switch settlement {
                 case .succeed: .succeeded
                 case .retry: .retried
-                case .snooze, .suspend: .snoozed
+                case .snooze: .snoozed
+                case .suspend: .suspended
                 case .discard: .discarded
                 case .cancel: .cancelled
                 case .markIndeterminate: .indeterminate
@@ -72,7 +73,7 @@ package final class JobMetrics: Sendable {
                 switch outcome {
                 case .succeeded, .cancelled, .discarded, .indeterminate: report.counters.ended += 1
                 case .retried: report.counters.retried += 1
-                case .snoozed, .fenced, .handedBack, .limited: break
+                case .snoozed, .suspended, .fenced, .handedBack, .limited: break
                 }
                 if outcome == .discarded || outcome == .indeterminate { report.counters.failed += 1 }
                 if outcome == .succeeded { report.lastSuccess = .now }

@@ -45,6 +45,7 @@ public final class Worker: Service {
     let locks: LockClient
     let limits: LimitClient
     let workflows: LedgerWorkflows
+    let steps: StepStore
     let brokerHints = BrokerHints()
 
     struct State {
@@ -157,6 +158,7 @@ public final class Worker: Service {
         liveness = LivenessLock(database: database, lease: configuration.lease, logger: logger)
         locks = LockClient(store: store, database: database, logger: logger)
         workflows = LedgerWorkflows(store: store)
+        steps = StepStore(store)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
         database.applicationName = "gaia control"
         controlMessages = PostgresListener(

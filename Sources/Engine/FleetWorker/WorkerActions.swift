@@ -119,7 +119,7 @@ extension Worker {
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent,
-            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
+            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows, steps: steps(of: run),
             confirm: { [store] in try await store.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
@@ -127,6 +127,20 @@ extension Worker {
         } catch {
             return Outcome(error: error, of: arrival.run)
         }
+    }
+
+    private func steps(of run: Run) -> AttemptSteps {
+        // A cancelled handler has a fifth of the lease to end, and may need two writes.
+        let ledger = LedgerSteps(
+            steps, claim: ClaimID(run.identity, token: run.ownership.token),
+            grace: min(configuration.lease / 20, .seconds(2)))
+        let canRunAgain = run.arrival.run.isRepeatable
+        // The end of the drain time could interrupt a step that must not be repeated.
+        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps) { [weak self] in
+            canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
+        }
+        run.handler.steps.withLock { $0 = steps }
+        return steps
     }
 
     func trace(_ run: Run) -> AttemptTrace? { tracing == nil ? nil : run.handler.trace.withLock(\.self) }

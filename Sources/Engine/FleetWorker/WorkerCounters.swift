@@ -6,6 +6,8 @@ package final class WorkerCounters: Sendable {
         package var claimed = 0
         package var succeeded = 0
         package var retried = 0
+        /// Attempts that have ended to wait for a sleep, a signal or a call.
+        package var suspended = 0
         package var discarded = 0
         package var fenced = 0
         package var repeats = 0

@@ -240,7 +240,10 @@ extension Worker {
             logger.info(
                 "retrying: \(identity) after attempt \(attempt): \(failure.code), in \(seconds) s", metadata: metadata()
             )
-        case .snooze, .suspend: counters.count { $0.retried += 1 }
+        case .snooze: counters.count { $0.retried += 1 }
+        case .suspend:
+            counters.count { $0.suspended += 1 }
+            logger.debug("suspended: \(identity) waits for a sleep, a signal or a call", metadata: metadata())
         case .discard(let failure):
             counters.count { $0.discarded += 1 }
             logger.notice(

@@ -62,8 +62,10 @@ extension WorkerCore {
         let arrival = run.arrival
         let policy = arrival.definition.retry.applied(to: arrival.job, ageMax: settings.retryAgeMax)
         let outcome = outcome ?? Outcome(error: CancellationError(), of: arrival.run)
+        let timeout = arrival.definition.timeout
         let settlement = Settlement(
-            outcome.after(entry.interruption, timeout: arrival.definition.timeout),
+            run.handler.steps.withLock(\.self)?.end(outcome, after: entry.interruption, timeout: timeout)
+                ?? outcome.after(entry.interruption, timeout: timeout),
             attempt: run.ownership.attempt, attemptsMax: run.ownership.attemptsMax, age: run.ownership.age,
             policy: policy, using: &random)
         settledRuns.add(SettledRun(run: run, ended: now, settlement: settlement))

@@ -1,0 +1,57 @@
+import FleetModel
+import PostgresClient
+import Synchronization
+
+/// The steps of one attempt of a Swift worker. It outlasts a short outage of the database, so that no step runs again for that reason.
+package final class LedgerSteps: StepLedger {
+    private let store: StepStore
+    private let claim: ClaimID
+    private let grace: Duration
+    private let lastCall = Mutex<Task<StepAnswer, any Error>?>(nil)
+
+    /// How long a statement is repeated while the database does not answer.
+    private static let patience: Duration = .seconds(30)
+
+    /// - Parameter grace: how long a cancelled handler waits for a write. It must end before its worker's lease does.
+    package init(_ store: StepStore, claim: ClaimID, grace: Duration) {
+        (self.store, self.claim, self.grace) = (store, claim, grace)
+    }
+
+    package func finishedSteps() async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
+        try await retrying("the steps could not be read") { try await store.finishedSteps(of: claim.identity) }
+    }
+
+    package func write(_ write: StepWrite, step name: String) async throws -> StepAnswer {
+        func send(after previous: Task<StepAnswer, any Error>?) -> Task<StepAnswer, any Error> {
+            Task {
+                _ = await previous?.result
+                try Task.checkCancellation()
+                return try await retrying("the step '\(name)' could not be recorded") {
+                    try await store.write(write, step: name, of: claim)
+                }
+            }
+        }
+        // Calls share no statement, and all lock this job. Side by side, they would keep all connections of the worker busy.
+        let task =
+            write.kind != .call
+            ? send(after: nil)
+            : lastCall.withLock { last in
+                let task = send(after: last)
+                last = task
+                return task
+            }
+        defer { task.cancel() }
+        return try await task.value(afterCancellation: grace)
+    }
+
+    private func retrying<Value>(_ failure: String, _ body: () async throws -> Value) async throws -> Value {
+        do {
+            let loop = RetryLoop(limit: Self.patience)
+            return try await loop(isHopeless: { ($0 as? PostgresError)?.isTransient != true }, body)
+        } catch let error as PostgresError where error.isTransient {
+            throw ClaimLost("\(failure), because the database does not answer: \(error.message)")
+        } catch let error as PostgresError where DatabaseFault.isData(error) {
+            throw StepError.invalid("\(failure): \(error.message); correct the value")
+        }
+    }
+}
