@@ -67,6 +67,8 @@ package struct Ownership: Sendable, Equatable {
     package let age: Duration
     /// How many workers died while they ran the job.
     package let crashes: Int
+    /// Whether earlier attempts have written steps.
+    package let hasSteps: Bool
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -75,7 +77,8 @@ package struct Ownership: Sendable, Equatable {
     package var isSuspect: Bool { crashes >= Self.crashesBeforeAlone }
 
     package init(
-        token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0
+        token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
+        hasSteps: Bool = false
     ) {
         self.token = token
         self.attempt = attempt
@@ -83,6 +86,7 @@ package struct Ownership: Sendable, Equatable {
         self.remaining = remaining
         self.age = age
         self.crashes = crashes
+        self.hasSteps = hasSteps
     }
 }
 
@@ -135,7 +139,7 @@ extension FleetStore {
                 attemptsMax: Int(try row.get(3, as: Int32.self)),
                 remaining: remaining.map { .milliseconds($0) },
                 age: .milliseconds(try row.get(7, as: Int64.self)),
-                crashes: Int(try row.get(8, as: Int16.self))))
+                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11)))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.

@@ -119,7 +119,8 @@ extension Worker {
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent,
-            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows, steps: steps(of: run),
+            locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
+            steps: steps(of: run),
             confirm: { [store] in try await store.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
