@@ -19,6 +19,8 @@ public struct JobOptions: Sendable, Equatable {
     public var group: JobGroup?
     /// The user or group that the job is for.
     public var subject: String?
+    /// The name of the run that the job belongs to: 1 to 200 bytes of printable text. A schedule cannot have one.
+    public var run: String?
     /// The jobs that it waits for, such as `["api/order-17"]`. This needs a running dispatcher.
     public var after: [Upstream]
 
@@ -26,11 +28,11 @@ public struct JobOptions: Sendable, Equatable {
     public init(
         delay: Duration? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil, backoff: Backoff? = nil,
         isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil, subject: String? = nil,
-        after: [Upstream] = []
+        run: String? = nil, after: [Upstream] = []
     ) {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
         (self.backoff, self.isUrgent, self.subject, self.after) = (backoff, isUrgent, subject, after)
-        (self.priority, self.group) = (priority, group)
+        (self.priority, self.group, self.run) = (priority, group, run)
     }
 
     /// Checks and encodes the parameters.
@@ -45,7 +47,7 @@ public struct JobOptions: Sendable, Equatable {
         }
         (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
         (job.isUrgent, job.producer) = (isUrgent, producer)
-        (job.priority, job.group) = (priority, group)
+        (job.priority, job.group, job.run) = (priority, group, run)
         return job
     }
 

@@ -7,6 +7,7 @@ package enum JobHeader {
     package static let attemptsMax = "x-gaia-max-attempts"
     package static let backoff = "x-gaia-backoff"
     package static let subject = "x-gaia-subject"
+    package static let run = "x-gaia-run"
     package static let priority = "x-gaia-priority"
     package static let group = "x-gaia-group"
     package static let groupFailure = "x-gaia-group-failure"
@@ -77,6 +78,7 @@ extension Job {
         if let attemptsMax { properties.headers[JobHeader.attemptsMax] = .int(Int64(attemptsMax)) }
         if let backoff { properties.headers[JobHeader.backoff] = .string(backoff.description) }
         if let subject { properties.headers[JobHeader.subject] = .string(subject) }
+        if let run { properties.headers[JobHeader.run] = .string(run) }
         if priority != 0 { properties.headers[JobHeader.priority] = .int(Int64(priority)) }
         if let group {
             properties.headers[JobHeader.group] = .string(group.name)
@@ -153,7 +155,9 @@ extension Job {
             attemptsMax: try Self.number(
                 JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling), properties.headers
             ).map { Int($0) },
-            backoff: try Self.backoff(properties.headers), isUrgent: isUrgent, producer: properties.appID)
+            backoff: try Self.backoff(properties.headers), isUrgent: isUrgent,
+            run: try Self.text(JobHeader.run, properties.headers), producer: properties.appID)
+        if let flaw = Job.flaw(inRun: run) { throw Rejection(.malformed, "the header \(JobHeader.run): \(flaw)") }
         try readOrder(of: delivery)
     }
 

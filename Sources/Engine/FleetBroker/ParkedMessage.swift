@@ -45,7 +45,7 @@ package struct ParkedMessage: Sendable {
             toFit: frameMax - Self.brokerHeaderBytes,
             keeping: [
                 JobHeader.parkedAt, JobHeader.deadline, JobHeader.attemptsMax, JobHeader.backoff, JobHeader.subject,
-                JobHeader.priority,
+                JobHeader.priority, JobHeader.run,
             ])
         return AMQPMessage(
             exchange: FleetBroker.parkedExchange, routingKey: (isUrgent ? FleetBroker.urgentPrefix : "") + type.name,

@@ -1,7 +1,8 @@
 import FleetModel
 import FleetStore
 
-/// Ends paused jobs whose cancellation would otherwise take effect only at their next claim, after the pause.
+/// Cancels the stored jobs of cancelled runs. It also ends paused jobs whose cancellation would otherwise take effect only at their
+/// next claim, after the pause.
 struct CancelDuty: Duty {
     let store: FleetStore
     let wakeUp = AsyncSignal()
@@ -12,6 +13,8 @@ struct CancelDuty: Duty {
     static let interval: Duration = .seconds(1)
 
     func round(term: Int64) async throws -> Duration {
-        try await store.cancelWaiting(term: term, atMost: Self.batchMax) == Self.batchMax ? .zero : Self.interval
+        let hasMoreRuns = try await store.sweepCancelledRun(term: term)
+        let paused = try await store.cancelWaiting(term: term, atMost: Self.batchMax)
+        return hasMoreRuns || paused == Self.batchMax ? .zero : Self.interval
     }
 }

@@ -113,11 +113,11 @@ package struct JobResult: Sendable, Equatable {
         self.error = error
     }
 
-    /// `SUBSYSTEM/KEY/STATE`. A job can become `discarded` or `indeterminate` more than once, because an operator can run it again.
-    /// So these two states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312906`.
+    /// `SUBSYSTEM/KEY/STATE`. A job can end in any state but `succeeded` more than once, because an operator can run it again.
+    /// So these states are followed by the digits of ``finishedAt``: `api/order-17/discarded-20261130204401312906`.
     package var id: String {
         let job = "\(identity.subsystem)/\(identity.key)/"
-        guard state == .discarded || state == .indeterminate else { return job + state.rawValue }
+        guard state != .succeeded else { return job + state.rawValue }
         let end = "\(state.rawValue)-\(finishedAt.filter(\.isNumber))"
         // An AMQP message id has at most 255 bytes. With the longest subsystem and key, 13 digits are left.
         return job + end.suffix(max(0, 255 - job.utf8.count))

@@ -7,11 +7,11 @@ import JSONText
 /// ```
 ///
 /// `type`, `key` and `payload` are required. Optional: `delay_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
-/// `correlation_id`, `subject`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``), `priority`, and
+/// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``), `priority`, and
 /// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
-/// with this type, payload and options. A schedule cannot have `delay_ms` or `after`.
+/// with this type, payload and options. A schedule cannot have `delay_ms`, `after` or `run`.
 public struct JobDocument: Sendable, Equatable {
     /// The type, key and options.
     public let job: Job
@@ -49,6 +49,16 @@ public struct JobDocument: Sendable, Equatable {
         return JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
     }
 
+    /// A copy in this run, unless it names its own.
+    package func joining(_ run: String?) throws(InvalidJobDocument) -> JobDocument {
+        guard let run, job.run == nil else { return self }
+        var job = job
+        job.run = run
+        let document = JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
+        // Reading it again refuses a schedule.
+        return cron == nil ? document : try JobDocument(Array(document.line.utf8))
+    }
+
     /// Reads one job.
     ///
     /// - Parameter text: the text of a ``RawJSON``.
@@ -83,7 +93,8 @@ public struct JobDocument: Sendable, Equatable {
             correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
             deadline: try fields.integer("deadline_ms", 1...delayMax).map { .milliseconds($0) },
             attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
-            isUrgent: isUrgent)
+            isUrgent: isUrgent, run: try fields.string("run"))
+        if let flaw = Job.flaw(inRun: job.run) { throw InvalidJobDocument(flaw) }
         let debounceTimes = 1...Int(JobGroup.Debounce.timeMax.milliseconds)
         try job.setOrder(
             priority: fields.integer("priority", Job.priorities), group: fields.string("group"),
@@ -104,6 +115,7 @@ public struct JobDocument: Sendable, Equatable {
     private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {
         for (name, reason) in [
             ("delay_ms", "'every' says when its jobs run"), ("after", "each tick would wait for the same jobs"),
+            ("run", "each tick starts a run of its own"),
         ] where fields[name] != nil {
             throw InvalidJobDocument("'\(name)' cannot be combined with 'cron', because \(reason); remove one of them")
         }
@@ -124,6 +136,7 @@ public struct JobDocument: Sendable, Equatable {
     private static let names = [
         "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
         "backoff", "urgent", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
+        "run",
     ]
 }
 
@@ -151,6 +164,7 @@ extension JobDocument {
         if let replyTo = job.replyTo { text.member("reply_to", replyTo) }
         if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
         if let subject = job.subject { text.member("subject", subject) }
+        if let run = job.run { text.member("run", run) }
         if let backoff = job.backoff { text.member("backoff", backoff.description) }
         if job.isUrgent { text.member("urgent", json: "true") }
         if job.priority != 0 { text.member("priority", job.priority) }

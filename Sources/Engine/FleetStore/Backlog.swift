@@ -154,7 +154,7 @@ extension FleetStore {
                 backoff: try row.get(10, as: String?.self).flatMap { try? Backoff(parsing: $0) },
                 isUrgent: try row.get(11), priority: Int(try row.get(12, as: Int16.self)),
                 group: try row.get(13, as: String?.self).map { JobGroup($0, onFailure: skips ? .skip : .block) },
-                producer: try row.get(9))
+                run: try row.get(17), producer: try row.get(9))
             return TakenJob(
                 delivery: BacklogDelivery(identity, takenAt: try row.get(2)), job: job, isNew: try row.get(15),
                 age: .milliseconds(try row.get(16, as: Int64.self)))

@@ -214,6 +214,7 @@ extension FleetStore {
             .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.attemptsMax) }),
             .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
             .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
+            .textArray(requests.map { $0.job.run }),
         ]
     }
 }

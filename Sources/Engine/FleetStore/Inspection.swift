@@ -35,6 +35,7 @@ package struct JobRecord: Sendable {
     package let group: JobGroup?
     /// The key of the debounced job that ran in its place.
     package let replacedBy: String?
+    package let run: String?
     package let traceparent: String?
     /// `waiting` or `blocked` if the job waits for other jobs. Its state is then `scheduled`.
     package let wait: String?
@@ -115,7 +116,7 @@ extension FleetStore {
                 progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
                 backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
                 priority: Int(try row.get("priority", as: Int16.self)), group: try JobGroup(row),
-                replacedBy: try row.get("replaced_by"),
+                replacedBy: try row.get("replaced_by"), run: try row.get("run"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"))
         }
     }

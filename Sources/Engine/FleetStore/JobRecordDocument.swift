@@ -42,6 +42,7 @@ extension JobRecord {
             json.member("debounce_max_ms", debounce.delayMax.milliseconds)
         }
         add("replaced_by", replacedBy)
+        add("run", run)
         json.endObject()
         return json.bytes
     }

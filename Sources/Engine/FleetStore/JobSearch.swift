@@ -11,6 +11,8 @@ package struct JobSearch: Sendable {
         /// The primary key of all jobs, of the listed discarded jobs, of the jobs that wait for a time or for other jobs, or of the
         /// blocked jobs.
         case keys, discarded, scheduled, blocked
+        /// The jobs of one run, the oldest first.
+        case run
         /// The job table from its end. New jobs are there, unless they have reused the space of deleted ones.
         case table
     }
@@ -38,19 +40,21 @@ package struct JobSearch: Sendable {
     /// About five thousand jobs of average size.
     static let pagesPerStep: Int64 = 256
 
-    /// The start of the key; a type or a subsystem; the whole subject. Empty for any.
-    package let key, type, subject: String
+    /// The start of the key; a type or a subsystem; the whole subject; the whole name of a run. Empty for any.
+    package let key, type, subject, run: String
     package let state: JobState?
     /// Finds only blocked jobs, whatever ``state`` is.
     package let isBlocked: Bool
 
     package init(
-        key: String = "", type: String = "", subject: String = "", state: JobState? = nil, isBlocked: Bool = false
+        key: String = "", type: String = "", subject: String = "", run: String = "", state: JobState? = nil, isBlocked: Bool = false
     ) {
         (self.key, self.type, self.subject, self.state, self.isBlocked) = (key, type, subject, state, isBlocked)
+        self.run = run
     }
 
     package var source: Source {
+        if !run.isEmpty { return .run }
         if !key.isEmpty { return .keys }
         if isBlocked { return .blocked }
         return state == .discarded ? .discarded : state == .scheduled || state == .retrying ? .scheduled : .table
@@ -101,9 +105,13 @@ extension FleetStore {
             let rows = try await pool.execute(SQL.searchPages, search.filters + [.int64(first), .text(cursor)])
             return (rows, first > 0 ? "(\(first),0)" : nil)
         }
-        let last = JobIdentity(cursor)
-        let texts: [String] = [search.source.rawValue, search.key, last?.subsystem ?? "", last?.key ?? ""]
-        let rows = try await pool.execute(SQL.searchKeys, search.filters + texts.map { .text($0) })
+        let inRun = search.source == .run ? try RunCursor(cursor) : nil
+        let last = JobIdentity(inRun?.name ?? cursor)
+        let source = inRun == nil ? search.source.rawValue : search.run
+        let texts: [String] = [source, search.key, last?.subsystem ?? "", last?.key ?? ""]
+        var values: [PostgresValue] = search.filters + texts.map { .text($0) }
+        if let inRun { values.append(.int64(inRun.microseconds ?? 0)) }
+        let rows = try await pool.execute(inRun == nil ? SQL.searchKeys : SQL.searchRun, values)
         return (rows, rows.count < JobSearch.jobsMax ? nil : try rows.last?.get("position", as: String.self))
     }
 

@@ -124,7 +124,7 @@ package struct RunRetryAnswer: Sendable, Equatable {
     }
 
     package let outcome: Outcome
-    /// Jobs that run again; jobs that need `gaia job resolve`; and erased or replaced jobs, which stay as they are.
+    /// Jobs that run again; jobs that need `gaia job resolve`; and jobs that stay as they are: see `gaia.is_left_out`.
     package let retried, indeterminate, leftOut: Int
     /// Whether a request to cancel the run was lifted.
     package let wasCancelled: Bool
@@ -137,14 +137,109 @@ package struct InvalidRunCursor: Error, CustomStringConvertible {
     package var description: String { "the cursor is not valid; use the one that the previous page returned" }
 }
 
+/// A place in an index: `MICROSECONDS/NAME`, or empty for its start.
+struct RunCursor {
+    let microseconds: Int64?
+    let name: String
+
+    /// A time after all jobs. PostgreSQL converts times up to it exactly.
+    static let microsecondsMax: Int64 = 1 << 53
+
+    init(_ text: String) throws(InvalidRunCursor) {
+        let digits = text.utf8.prefix { $0 != UInt8(ascii: "/") }
+        microseconds = Int64(String(decoding: digits, as: UTF8.self))
+        name = String(decoding: text.utf8.dropFirst(digits.count + 1), as: UTF8.self)
+        guard text.isEmpty || (0...Self.microsecondsMax).contains(microseconds ?? -1), !text.utf8.contains(0) else {
+            throw InvalidRunCursor()
+        }
+    }
+}
+
+extension RunJob {
+    fileprivate init(_ row: PostgresRow) throws {
+        let upstream = try row.get("after", as: [String].self)
+        // Other producers have a space or no slash in their name, such as "cron a/b".
+        let parent = try row.get("producer", as: String?.self).flatMap { JobIdentity($0) }
+        try self.init(
+            identity: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")), type: row.get("type"),
+            state: row.get("state"), attempt: row.get("attempt"), isCleanup: row.get("is_cleanup"),
+            createdAt: row.get("created_at", as: PostgresTimestamp.self).iso8601,
+            finishedAt: row.get("finished_at", as: PostgresTimestamp?.self)?.iso8601, errorCode: row.get("error_code"),
+            errorMessage: row.get("error_message"),
+            parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.get("is_called"),
+            after: upstream.prefix(Self.afterMax).compactMap { JobIdentity($0) },
+            hasMoreAfter: upstream.count > Self.afterMax)
+    }
+}
+
 extension FleetStore {
+    /// The search for the newest runs reads at most a million jobs for one page.
+    private static let (runJobsPerStep, runStepsMax) = (1_000, 1_000)
+
     /// A page of the runs that have jobs in the ledger.
     ///
     /// - Throws: ``InvalidRunCursor``.
     package func runs(
         prefix: String = "", order: RunList.Order = .newest, after cursor: String? = nil, atMost limit: Int = 50
     ) async throws -> RunList {
-        RunList()
+        if prefix.utf8.contains(0) { return RunList() }
+        let limit = min(max(limit, 1), RunList.runsMax)
+        var found: [(name: String, cursor: String)] = []
+        var next: String? = cursor ?? ""
+        if order == .name {
+            let values: [PostgresValue] = [
+                .text(prefix), .text(try RunCursor(cursor ?? "").name), .int64(Int64(limit + 1)),
+            ]
+            for row in try await pool.execute(SQL.runsByName, values) {
+                let name: String = try row.get(0)
+                found.append((name, "0/\(name)"))
+            }
+            next = nil
+        }
+        for _ in 0..<Self.runStepsMax {
+            guard let text = next, found.count <= limit else { break }
+            let place = try RunCursor(text)
+            let values: [PostgresValue] = [
+                .text(prefix), .int64(place.microseconds ?? RunCursor.microsecondsMax), .text(place.name),
+                .int64(Int64(Self.runJobsPerStep)),
+            ]
+            next = nil
+            for row in try await pool.execute(SQL.runsByStart, values) {
+                let name: String = try row.get("run")
+                let cursor = "\(try row.get("microseconds", as: Int64.self))/\(name)"
+                if try row.get("matches", as: Bool.self) { found.append((name, cursor)) }
+                if try row.get("has_more", as: Bool.self) { next = cursor }
+            }
+        }
+        return RunList(
+            runs: try await summaries(of: found.prefix(limit).map(\.name), countedMax: RunList.countedMax),
+            next: found.count > limit ? found[limit - 1].cursor : next)
+    }
+
+    /// Leaves out the runs that the ledger does not know.
+    private func summaries(of names: [String], countedMax: Int) async throws -> [RunSummary] {
+        var rows: [ExactText: [PostgresRow]] = [:]
+        for row in try await pool.execute(SQL.runSummaries, [.textArray(names), .int64(Int64(countedMax))]) {
+            rows[ExactText(try row.get("run", as: String.self)), default: []].append(row)
+        }
+        return try names.compactMap { name -> RunSummary? in
+            guard let states = rows[ExactText(name)], let first = states.first else { return nil }
+            var (counts, ends): ([String: Int], [String]) = ([:], [])
+            for row in states {
+                guard let state = try row.get("state", as: String?.self) else { continue }
+                counts[state] = try row.get("jobs", as: Int.self)
+                if let end = try row.get("finished_at", as: PostgresTimestamp?.self) { ends.append(end.iso8601) }
+            }
+            let cancellation = try first.get("requested_at", as: PostgresTimestamp?.self).map {
+                try RunCancellation(
+                    requestedAt: $0.iso8601, reason: first.get("reason"), includesCleanup: first.get("includes_cleanup"))
+            }
+            if counts.isEmpty, cancellation == nil { return nil }
+            return try RunSummary(
+                name: name, counts: counts, isCut: first.get("is_cut"),
+                startedAt: first.get("started_at", as: PostgresTimestamp?.self)?.iso8601, lastEndAt: ends.max(),
+                cancellation: cancellation)
+        }
     }
 
     /// - Returns: nil if the ledger has no job of the run, and no request to cancel it.
@@ -153,17 +248,59 @@ extension FleetStore {
         named name: String, after cursor: String? = nil, jobsMax: Int = RunDetails.jobsMax,
         countedMax: Int = RunDetails.countedMax
     ) async throws -> RunDetails? {
-        nil
+        let place = try RunCursor(cursor ?? "")
+        guard Job.flaw(inRun: name) == nil, let summary = try await summaries(of: [name], countedMax: countedMax).first
+        else { return nil }
+        func read(_ limit: Int, failuresAmong counted: PostgresValue) async throws -> [PostgresRow] {
+            let last = JobIdentity(place.name)
+            let values: [PostgresValue] = [
+                .text(name), .int64(place.microseconds ?? 0), .text(last?.subsystem ?? ""), .text(last?.key ?? ""),
+                .int64(Int64(limit)), counted, .int64(Int64(RunJob.afterMax + 1)),
+            ]
+            return Array(try await pool.execute(SQL.runJobs, values))
+        }
+        let limit = min(max(jobsMax, 1), RunDetails.jobsMax)
+        let rows = try await read(limit + 1, failuresAmong: .null)
+        let jobs = try rows.prefix(limit).map { try RunJob($0) }
+        var next: String?
+        if rows.count > limit {
+            let last = jobs[limit - 1].identity
+            next = "\(try rows[limit - 1].get("microseconds", as: Int64.self))/\(last.subsystem)/\(last.key)"
+        }
+        var failures: [RunJob] = []
+        if summary.counts["discarded"] ?? summary.counts["indeterminate"] != nil {
+            failures = try await read(RunDetails.failuresMax, failuresAmong: .int64(Int64(countedMax))).map {
+                try RunJob($0)
+            }
+        }
+        return RunDetails(summary: summary, jobs: jobs, next: next, failures: failures)
     }
 
     /// Check the name with `Job.flaw(inRun:)` first.
     package func cancelRun(_ name: String, reason: String, includesCleanup: Bool = false) async throws
         -> RunCancelAnswer
     {
-        RunCancelAnswer(isKnown: false, cancelled: 0, requested: 0, spared: 0, isComplete: true)
+        let row = try await pool.execute(SQL.cancelRun, [.text(name), .text(reason), .bool(includesCleanup)]).only()
+        return try RunCancelAnswer(
+            isKnown: row.get("is_known"), cancelled: row.get("cancelled"), requested: row.get("requested"),
+            spared: row.get("spared"), isComplete: row.get("is_complete"))
+    }
+
+    /// Cancels some stored jobs of one cancelled run.
+    ///
+    /// - Returns: false if no run was due for that.
+    @discardableResult
+    package func sweepCancelledRun(term: Int64) async throws -> Bool {
+        try await !pool.execute(SQL.sweepRun, [.int64(term)]).isEmpty
     }
 
     package func retryRun(_ name: String) async throws -> RunRetryAnswer {
-        RunRetryAnswer(outcome: .unknown, retried: 0, indeterminate: 0, leftOut: 0, wasCancelled: false, busyJob: nil)
+        let row = try await pool.execute(SQL.retryRun, [.text(name)]).only()
+        let word: String = try row.get("outcome")
+        guard let outcome = RunRetryAnswer.Outcome(rawValue: word) else { throw UnknownState(name: word) }
+        return try RunRetryAnswer(
+            outcome: outcome, retried: row.get("retried"), indeterminate: row.get("indeterminate"),
+            leftOut: row.get("left_out"), wasCancelled: row.get("was_cancelled"),
+            busyJob: row.get("busy_job", as: String?.self).flatMap { JobIdentity($0) })
     }
 }

@@ -126,7 +126,7 @@ extension FleetStore {
             job: Job(
                 type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
                 correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
-                backoff: backoff, isUrgent: try row.get(12), producer: try row.get(10)),
+                backoff: backoff, isUrgent: try row.get(12), run: try row.get(16), producer: try row.get(10)),
             dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(15),
             needsNormalising: needsNormalising, flaw: flaw)
     }
@@ -340,6 +340,7 @@ extension FleetStore {
             .boolArray(requests.map { $0.job.group?.onFailure == .skip }),
             .int64Array(requests.map { $0.job.group?.debounce?.quietTime.milliseconds }),
             .int64Array(requests.map { $0.job.group?.debounce?.delayMax.milliseconds }),
+            .textArray(requests.map { $0.job.run }),
         ]
     }
 }

@@ -20,7 +20,7 @@ struct EnqueueCommand: AsyncParsableCommand {
 
             Each line of the file is one job:
               {"type": "gaia.noop.v1", "key": "one", "payload": {}, "delay_ms": 5000}
-            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, priority, \
+            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, run, priority, \
             group, group_failure, debounce_ms, debounce_max_ms, and \
             "after": ["SUBSYSTEM/KEY"] for jobs that must succeed first. A line with \
             "cron": {"every": "30 7 * * mon-fri"} creates a schedule; the key is its name.
@@ -46,6 +46,10 @@ struct EnqueueCommand: AsyncParsableCommand {
         name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key")
     )
     var after: [String] = []
+    @Option(
+        name: .customLong("run"),
+        help: ArgumentHelp("The run of the job, or of the lines of the file that name none.", valueName: "run"))
+    var runName: String?
     @OptionGroup(title: "Options of a single job") var options: JobOptions
     @Option(name: .long, help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
     var file: String?
@@ -65,6 +69,7 @@ struct EnqueueCommand: AsyncParsableCommand {
                 "--key, --payload, --delay, --after, --wait and the options of a job are for a single job; in a file, set them per line"
             )
         }
+        if let flaw = Job.flaw(inRun: runName) { throw ValidationError("--run: \(flaw)") }
         if wait, options.replyTo != nil || options.correlationId != nil {
             throw ValidationError("--wait receives the result itself; remove it, or --reply-to and --correlation-id")
         }
@@ -130,6 +135,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         line.member("type", type ?? "")
         line.member("key", key ?? UUID().uuidString.lowercased())
         line.member("payload", json: text)
+        if let runName { line.member("run", runName) }
         if let delay { line.member("delay_ms", delay.milliseconds) }
         if !after.isEmpty { line.member("after", json: JSONValue.array(after.map { .string($0) }).text()) }
         line.endObject()
@@ -209,7 +215,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         while let line = try lines.next() {
             if line.bytes.allSatisfy({ $0 == 0x20 || $0 == 0x09 || $0 == 0x0D }) { continue }
             do {
-                let document = try JobDocument(line.bytes).with { $0.producer = $0.producer ?? "gaia enqueue" }
+                let document = try JobDocument(line.bytes).joining(runName).with { $0.producer = "gaia enqueue" }
                 // A job of a group must keep its place in the file.
                 if let upstream,
                     !document.after.isEmpty || document.job.group == nil && upstream.contains(document.job.identity)

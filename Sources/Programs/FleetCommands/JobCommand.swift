@@ -25,6 +25,8 @@ struct JobCommand: AsyncParsableCommand {
         var type: String?
         @Option(name: .long, help: "The subject of the jobs.")
         var subject: String?
+        @Option(name: .customLong("run"), help: ArgumentHelp("The run of the jobs.", valueName: "run"))
+        var runName: String?
         @Option(name: .long, help: "A state, such as running or discarded; or blocked.")
         var state: String?
         @Option(name: .long, help: "The maximum number to list.")
@@ -39,7 +41,7 @@ struct JobCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                var request = ListJobs(key: key, type: type, subject: subject, state: state)
+                var request = ListJobs(key: key, type: type, subject: subject, run: runName, state: state)
                 var jobs: [ListJobs.Summary] = []
                 repeat {
                     let answer = try await loaded.perform(request)

@@ -33,6 +33,7 @@ package struct JobView {
             add("progress", "\(Int(fraction * 100)) % \(progress["note"]?.plain ?? "")")
         }
         if self["crashes"] != "0" { add("crashes", "\(self["crashes"]) workers died while they ran it") }
+        add("run", members["run"]?.plain)
         add("backoff", members["backoff"]?.plain)
         let priority =
             (self["urgent"] == "true" ? ["urgent"] : []) + (Int(self["priority"]) ?? 0 == 0 ? [] : [self["priority"]])

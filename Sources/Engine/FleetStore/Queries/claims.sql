@@ -7,25 +7,26 @@
 -- $1 worker, $2 epoch; then one array per column, with one element per job
 with arrived as (
     select a.*, exists (
-        select from gaia.cancellation c where c.subsystem = a.subsystem and c.key = a.key) as is_cancelled
+        select from gaia.cancellation c where c.subsystem = a.subsystem and c.key = a.key)
+        or gaia.run_cancel_reason(a.run, false) is not null as is_cancelled
     from unnest(
         $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
-        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[]
+        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[], $17::text[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent)
+            deadline_ms, repeatable, backoff, urgent, run)
 ), me as (
     select id from gaia.worker where id = $1 and epoch = $2 and state <> 'gone'
 ), taken as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
-        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, finished_at,
+        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, run, finished_at,
         errors)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
         case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
-        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent,
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent, a.run,
         case when a.is_cancelled then now() end,
-        case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null))
+        case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null, a.run))
             else '[]' end
     from arrived a, me
     order by a.subsystem, a.key
@@ -33,7 +34,11 @@ with arrived as (
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
         finished_at, errors) = (
             select * from gaia.claim_of(
-                j, $1, $2, excluded.state = 'cancelled', excluded.token, excluded.attempts_max, excluded.repeatable)),
+                j, $1, $2,
+                -- The run of the stored job counts, and not the one that a repeat names.
+                excluded.state = 'cancelled' and (excluded.run is null
+                    or exists (select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)),
+                excluded.token, excluded.attempts_max, excluded.repeatable)),
         alone = false
     where j.type = excluded.type
       and j.payload_hash = excluded.payload_hash

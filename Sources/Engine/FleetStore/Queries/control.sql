@@ -23,7 +23,7 @@ select scope, reason, since from gaia.pause order by scope;
 
 -- name: pauseSearched
 -- Returns the given subsystems that are paused and have a cancelled job. A request counts if it was made during the pause, or
--- if it was made earlier and its job has not arrived yet.
+-- if it was made earlier and its job has not arrived yet. Any queue can have jobs of a run that was cancelled during the pause.
 -- $1 subsystems, $2 the age of the oldest request in ms
 select distinct s.name
 from unnest($1::text[]) as s (name)
@@ -31,27 +31,29 @@ join gaia.pause p on p.scope in ('*', s.name)
 where exists (
     select from gaia.cancellation c
     where c.subsystem = s.name and c.requested_at > now() - $2::int8 * interval '1 millisecond'
-      and (c.requested_at >= p.since or not exists (select from gaia.job j where j.subsystem = c.subsystem and j.key = c.key)));
+      and (c.requested_at >= p.since or not exists (select from gaia.job j where j.subsystem = c.subsystem and j.key = c.key)))
+  or exists (
+    select from gaia.run_cancellation r where r.requested_at >= greatest(p.since, now() - $2::int8 * interval '1 millisecond'));
 
 -- name: hold
 -- Holds jobs whose type is paused: schedules them a hundred years ahead, so that their deliveries can be acknowledged. Jobs that
 -- run, have finished or wait in the backlog are not changed and not returned.
 -- One array per column, with one element per job, as in `SQL.claim` without its first two: $1 subsystems, $2 keys, $3 types,
 -- $4 payloads, $5 reply-tos, $6 correlation ids, $7 subjects, $8 traceparents, $9 producers, $10 attempts at most,
--- $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent
+-- $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent, $15 runs
 with arrived as (
     select * from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::bool[], $13::text[], $14::bool[]
+        $10::int4[], $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent)
+            deadline_ms, repeatable, backoff, urgent, run)
 ), held as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent,
-        producer, not_before, deadline, repeatable, backoff, urgent)
+        producer, not_before, deadline, repeatable, backoff, urgent, run)
     select a.subsystem, a.key, a.type, 'scheduled', a.attempts_max, a.payload, sha256(convert_to(a.payload, 'UTF8')),
         a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now() + interval '100 years',
-        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent, a.run
     from arrived a
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update

@@ -9,6 +9,7 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
         then nullif(j.not_before, gaia.never()) end as not_before, j.deadline_at,
     j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
     j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
+    j.run,
     (extract(epoch from j.debounce) * 1000)::int8 as debounce_ms, (extract(epoch from j.debounce_max) * 1000)::int8 as debounce_max_ms,
     gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
 from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s
@@ -108,6 +109,22 @@ from candidate c
 left join gaia.job j on j.subsystem = c.subsystem and j.key = c.key
 cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
 order by c.subsystem, c.key;
+
+-- name: searchRun
+-- One step of a search along the jobs of a run. As `SQL.searchKeys`, but $5 is the run, and $9 is when the job before the first was
+-- created, in microseconds.
+select gaia.microseconds(j.created_at) || '/' || j.subsystem || '/' || j.key as position,
+    ($1::text in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state, w.wait)
+        and starts_with(j.key, $6)) is true as matches,
+    j.subsystem, j.key, j.type, coalesce(w.wait, j.state) as state, j.attempt, j.subject, j.created_at
+from (
+    select * from gaia.job
+    where run = $5 and (created_at, subsystem, key) > (gaia.moment($9), $7, $8)
+    order by created_at, subsystem, key
+    limit $4
+) j
+cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
+order by j.created_at, j.subsystem, j.key;
 
 -- name: counts
 -- The number of jobs in each state. $1 subsystem

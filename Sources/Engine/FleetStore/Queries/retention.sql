@@ -69,6 +69,14 @@ with now_leading as (
         where c.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
         for update skip locked))
     returning 1
+), run_cancellations as (
+    delete from gaia.run_cancellation
+    where ctid = any (array(
+        select r.ctid
+        from gaia.run_cancellation r
+        where r.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
+          and not exists (select from gaia.job j where j.run = r.run offset 0)
+        for update skip locked))
 ), dead_letters as (
     delete from gaia.dead_letter
     where ctid = any (array(

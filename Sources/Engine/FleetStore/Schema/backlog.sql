@@ -166,11 +166,12 @@ declare
 begin
     with takeable as materialized (
         select j.*, n.number, exists (
-            select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0) as is_cancelled
+            select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0)
+            or j.run_reason is not null as is_cancelled
         from unnest(keys) with ordinality as n (key, number)
         cross join lateral (
             select subsystem, key, type, subject, gaia.backlog_priority(j) as priority, group_name, state,
-                debounce is not null and claimed_at is null as is_replaceable
+                debounce is not null and claimed_at is null as is_replaceable, gaia.run_cancel_reason(run, is_cleanup) as run_reason
             from gaia.job j
             where subsystem = the_subsystem and key = n.key and gaia.is_takeable(j)
             for no key update skip locked
@@ -203,8 +204,9 @@ begin
           and finished_at is null;
     end if;
     if cancelled <> '{}' then
-        perform gaia.cancel(
-            the_subsystem, n.key, (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key))
+        perform gaia.cancel(the_subsystem, n.key, coalesce(
+            (select reason from gaia.cancellation where subsystem = the_subsystem and key = n.key),
+            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job where subsystem = the_subsystem and key = n.key)))
         from unnest(cancelled) as n (key);
     end if;
     if debounced is not null then

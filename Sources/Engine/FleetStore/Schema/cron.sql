@@ -90,7 +90,7 @@ language sql stable as $$
     limit 1
 $$;
 
--- Creates a job of a schedule. Returns false if another producer's job has the key.
+-- Creates a job of a schedule, which starts a run that is named like its key. Returns false if another producer's job has the key.
 create or replace function gaia.cron_enqueue(c gaia.cron, the_key text) returns boolean
 language plpgsql as $$
 declare
@@ -102,10 +102,11 @@ begin
     -- by hand.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
+        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run)
     values (
         the_subsystem, the_key, c.type, 'scheduled', c.attempts_max, c.payload, c.reply_to, c.correlation_id, c.subject,
-        the_producer, now(), c.deadline, c.backoff, c.urgent, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max)
+        the_producer, now(), c.deadline, c.backoff, c.urgent, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max,
+        the_key)
     on conflict (subsystem, key) do nothing;
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')

@@ -169,6 +169,11 @@ begin
             new.group_skips := false;
             new.debounce := null;
             new.debounce_max := null;
+            -- So is a run. A request to cancel it loses the name with the last job that has it.
+            update gaia.run_cancellation set run = null, reason = '(erased)'
+            where hash = gaia.run_hash(new.run) and not exists (
+                select from gaia.job j where j.run = new.run and j.subsystem || '/' || j.key <> new.subsystem || '/' || new.key);
+            new.run := null;
         end if;
         if rest is null and new.state <> 'succeeded' then
             new.state := 'cancelled';

@@ -13,14 +13,15 @@ create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
-    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
 declare
     answer text := gaia.enqueue_known(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
-        group_failure, debounce, debounce_max);
+        group_failure, debounce, debounce_max, run);
     refusal record;
 begin
     -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
@@ -60,7 +61,8 @@ create or replace function gaia.enqueue_known(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
-    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
@@ -97,6 +99,9 @@ begin
         raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
             hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
     end if;
+    if run is not null then
+        perform gaia.check_run(run);
+    end if;
     if priority is distinct from 0 or num_nonnulls(group_name, group_failure, debounce, debounce_max) > 0 then
         perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max, urgent);
         if debounce is not null then
@@ -106,11 +111,11 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max)
+            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
             'sql', now() + delay, deadline, backoff, urgent, priority, group_name, group_failure is not distinct from 'skip', debounce,
-            debounce_max)
+            debounce_max, run)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
         exit when made;
@@ -179,6 +184,8 @@ begin
     end if;
     update gaia.job
     set state = 'cancelled', token = token + 1, not_before = null, finished_at = now(),
+        -- A retry of its run needs the end of its delay. A job that is held, or waits for other jobs, has no such not_before.
+        due_at = case when claimed_at is null and not_before < now() + interval '50 years' then not_before else due_at end,
         errors = gaia.with_error(errors, jsonb_build_object('kind', 'cancelled', 'code', 'cancelled', 'message',
             left(the_reason, 500), 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
     where subsystem = the_subsystem and key = the_key;

@@ -72,10 +72,20 @@ language sql immutable as $$
     select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
 $$;
 
+create or replace function gaia.run_hash(the_run text) returns bytea
+language sql stable as $$ select sha256(convert_to(the_run, 'UTF8')) $$;
+
+-- Why a job is cancelled with its run, or null. It is strict, so PostgreSQL does not call it for a job without a run.
+create or replace function gaia.run_cancel_reason(the_run text, is_cleanup boolean) returns text
+language plpgsql stable strict as $$
+begin
+    return (select reason from gaia.run_cancellation where hash = gaia.run_hash(the_run) and (includes_cleanup or not is_cleanup));
+end $$;
+
 -- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'step' (a step that must
 -- not be repeated has begun), or the job's next state.
 create or replace function gaia.error_of(
-    the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint) returns jsonb
+    the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint, the_run text default null) returns jsonb
 language sql stable as $$
     select jsonb_build_object(
         'kind', case cause
@@ -87,7 +97,7 @@ language sql stable as $$
         'message', case cause
             when 'cancelled' then coalesce(
                 (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
-                'cancelled')
+                gaia.run_cancel_reason(the_run, false), 'cancelled')
             when 'indeterminate' then
                 'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
             when 'step' then (
@@ -226,8 +236,8 @@ begin
 end $$;
 
 -- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
--- cancel it, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated without a
--- result. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- cancel it or its run, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated
+-- without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
 create or replace function gaia.claim_of(
     j gaia.job, me bigint, my_epoch integer, is_cancelled boolean, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
 returns table (
@@ -243,13 +253,14 @@ language sql stable as $$
         me, my_epoch, now(), coalesce(j.due_at, case when j.claimed_at is null then j.not_before end), null::timestamptz,
         null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
         case when has_ended or cause is null then (free).errors
-            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null)) end
+            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end
     from (
         select *, (free).finished_at is not null as has_ended
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
-                case when j.steps_started > 0 then 'step' when is_cancelled then 'cancelled' when j.deadline_at <= now() then 'deadline' end
-                    as cause
+                case when j.steps_started > 0 then 'step'
+                    when is_cancelled or gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'cancelled'
+                    when j.deadline_at <= now() then 'deadline' end as cause
             offset 0
         ) f
     ) f

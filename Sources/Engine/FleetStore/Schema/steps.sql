@@ -80,8 +80,8 @@ declare
     j gaia.job;
     due timestamptz;
 begin
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and steps > 0;
-    if not found then
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and (steps > 0 or run is not null);
+    if not found or gaia.cancel_with_run(j) or j.steps = 0 then
         return;
     end if;
     perform gaia.end_waits(j);
@@ -115,7 +115,8 @@ begin
     update gaia.job set crashes = 0 where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled';
     if not found then
         return;
-    elsif exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key) then
+    elsif exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key)
+        or (select gaia.run_cancel_reason(run, is_cleanup) is not null from gaia.job where subsystem = the_subsystem and key = the_key) then
         -- The next claim ends it.
         perform gaia.make_due(the_subsystem, the_key, now());
     elsif not exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token) then

@@ -94,6 +94,8 @@ create table gaia.job (
     group_name text,
     -- Whether the group goes on if this job fails for good.
     group_skips boolean not null default false,
+    -- Its position in the backlog when its run was cancelled. A retry of the run restores that order.
+    group_position bigint,
     -- The quiet time and the longest delay of a debounced job.
     debounce interval,
     debounce_max interval,
@@ -167,7 +169,9 @@ create table gaia.job (
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 -- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
 create index job_subject on gaia.job (subject) where subject is not null;
-create index job_run on gaia.job (run) where run is not null;
+create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
+-- With this condition, no statement about one run can use it.
+create index job_run_recent on gaia.job (created_at, run) where run <> '';
 create index job_people on gaia.job using gin (people) where people is not null;
 
 -- The member of a type's payload that has the id of a person. With `list`, each entry of that list has the member.
@@ -216,6 +220,22 @@ create table gaia.cancellation (
     primary key (subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index cancellation_recent on gaia.cancellation (requested_at);
+
+-- Requests to cancel a run: see runs.sql.
+create table gaia.run_cancellation (
+    -- SHA-256 of the name. So the request still applies after an erasure has removed the name.
+    hash bytea primary key,
+    run text,
+    requested_at timestamptz not null default now(),
+    reason text not null,
+    includes_cleanup boolean not null,
+    -- When the leader looks at the stored jobs of the run, and the last one that it has seen in this pass.
+    sweep_at timestamptz not null default now(),
+    swept_time timestamptz not null default '-infinity',
+    swept_subsystem text not null default '',
+    swept_key text not null default ''
+);
+create index run_cancellation_due on gaia.run_cancellation (sweep_at) where run is not null;
 
 -- Discarded jobs with their last error, so that operators find them without a scan of all jobs.
 create table gaia.discarded_job (

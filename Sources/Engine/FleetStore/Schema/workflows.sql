@@ -133,7 +133,8 @@ create or replace function gaia.enqueue_after(
     after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
-    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null
+    group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
+    run text default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
@@ -164,7 +165,7 @@ begin
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
-        group_failure, debounce, debounce_max);
+        group_failure, debounce, debounce_max, run);
     if after = '[]' then
         return answer;
     elsif answer = 'scheduled' then
@@ -184,7 +185,7 @@ begin
 end $$;
 
 -- Enqueues jobs for a running attempt, and lets the job `next` wait for them too. `jobs` is a list of job documents. Those
--- without a subject get the attempt's, so that they are erased with it. Returns
+-- without a subject get the attempt's, so that they are erased with it. Those without a run join its run. Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
 -- - 'absent': there is no job `next`;
@@ -200,6 +201,8 @@ declare
         from jsonb_array_elements(jobs) j);
     child jsonb;
     the_subject text;
+    the_run text;
+    is_from_cleanup boolean;
 begin
     if next_key is not null then
         -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
@@ -208,7 +211,7 @@ begin
             return 'absent';
         end if;
     end if;
-    select j.subject into the_subject from gaia.job j
+    select j.subject, j.run, j.is_cleanup into the_subject, the_run, is_from_cleanup from gaia.job j
     where j.subsystem = the_subsystem and j.key = the_key and j.token = the_token and j.state = 'running'
       and gaia.lock_lives(j.worker, j.epoch, null);
     if not found then
@@ -231,8 +234,9 @@ begin
             (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
-            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond') = 'scheduled' then
-            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent
+            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond', coalesce(child ->> 'run', the_run)) = 'scheduled' then
+            update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent,
+                is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
             where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';
         end if;
     end loop;

@@ -95,9 +95,10 @@ extension Features {
             ).problem
         }
         if document.cron == nil { job.key = try key(job.key) }
-        // Otherwise a user could block the groups of others.
+        // Otherwise a user could block the groups of others, or join their runs.
         if let name = job.group?.name { job.group?.name = caller.ownKey(name) }
-        if let flaw = job.flawInOrder {
+        job.run = job.run.map(caller.ownKey)
+        if let flaw = job.flawInOrder ?? Job.flaw(inRun: job.run) {
             throw EnqueueResult(
                 key: document.job.key, type: job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)"
             ).problem

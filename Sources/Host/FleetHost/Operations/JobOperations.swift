@@ -136,13 +136,13 @@ package struct ListJobs: FleetOperation {
     }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/jobs", needs: .grant(.view), members: ["key", "type", "subject", "state", "after"])
+        .get, "/v1/jobs", needs: .grant(.view), members: ["key", "type", "subject", "run", "state", "after"])
     private static let searchTime: Duration = .milliseconds(100)
-    let key, type, subject, state: String?
+    let key, type, subject, run, state: String?
     package var after: String?
 
-    package init(key: String?, type: String?, subject: String?, state: String?) {
-        (self.key, self.type, self.subject, self.state) = (key, type, subject, state)
+    package init(key: String?, type: String?, subject: String?, run: String? = nil, state: String?) {
+        (self.key, self.type, self.subject, self.run, self.state) = (key, type, subject, run, state)
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
@@ -150,16 +150,16 @@ package struct ListJobs: FleetOperation {
         guard states.contains(state ?? "blocked") else {
             throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
         }
-        guard ![key, type, subject, after].contains(where: { $0?.utf8.contains(0) == true }) else {
+        guard ![key, type, subject, run, after].contains(where: { $0?.utf8.contains(0) == true }) else {
             throw Problem.badRequest("a filter cannot contain a NUL character")
         }
         let search = JobSearch(
-            key: key ?? "", type: type ?? "", subject: subject ?? "", state: state.flatMap { JobState(rawValue: $0) },
+            key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "", state: state.flatMap { JobState(rawValue: $0) },
             isBlocked: state == "blocked")
         let found: JobSearch.Answer
         do {
             found = try await context.store.search(search, after: after, within: Self.searchTime)
-        } catch  where DatabaseFault.isData(error) {
+        } catch  where DatabaseFault.isData(error) || error is InvalidRunCursor {
             throw Problem.badRequest("'after' must be the 'next' of the same search")
         }
         let hidden = Set(found.jobs.map(\.type)).filter(context.hides)
