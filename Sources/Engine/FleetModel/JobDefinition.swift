@@ -75,6 +75,8 @@ public struct JobContext: Sendable {
     public let token: Int64
     /// The user or group that the job is for, if the producer named one.
     public let subject: String?
+    /// The name of the job's run, if it has one. The jobs that it enqueues or calls inherit it.
+    public let run: String?
     /// The W3C trace context to pass on to services that the handler calls. If the worker sends traces, it names the worker's
     /// span; otherwise it is the producer's.
     public let traceparent: String?
@@ -119,7 +121,7 @@ public struct JobContext: Sendable {
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
     package init(
-        type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
+        type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?, run: String? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         confirm: @escaping @Sendable () async throws -> Void = {},
@@ -135,6 +137,7 @@ public struct JobContext: Sendable {
         self.attempt = attempt
         self.token = token
         self.subject = subject
+        self.run = run
         self.traceparent = traceparent
         self.locks = locks
     }

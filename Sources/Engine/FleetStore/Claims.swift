@@ -69,6 +69,8 @@ package struct Ownership: Sendable, Equatable {
     package let crashes: Int
     /// Whether earlier attempts have written steps.
     package let hasSteps: Bool
+    /// The run of the stored job. The message may be a repeat that names another.
+    package let run: String?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -78,7 +80,7 @@ package struct Ownership: Sendable, Equatable {
 
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
-        hasSteps: Bool = false
+        hasSteps: Bool = false, run: String? = nil
     ) {
         self.token = token
         self.attempt = attempt
@@ -87,6 +89,7 @@ package struct Ownership: Sendable, Equatable {
         self.age = age
         self.crashes = crashes
         self.hasSteps = hasSteps
+        self.run = run
     }
 }
 
@@ -139,7 +142,7 @@ extension FleetStore {
                 attemptsMax: Int(try row.get(3, as: Int32.self)),
                 remaining: remaining.map { .milliseconds($0) },
                 age: .milliseconds(try row.get(7, as: Int64.self)),
-                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11)))
+                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11), run: try row.get(12)))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.

@@ -48,7 +48,7 @@ with arrived as (
         (extract(epoch from j.deadline_at - now()) * 1000)::int8 as deadline_ms, j.state,
         (extract(epoch from now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
         case when j.state <> 'running' then ((j.errors -> -1) - array['at', 'lost'])::text end as error,
-        j.reply_to, j.correlation_id, j.steps > 0 as has_steps,
+        j.reply_to, j.correlation_id, j.steps > 0 as has_steps, j.run,
         -- xmax is set on a row that was updated.
         j.xmax = 0 as is_new
 ), known as materialized (
@@ -68,7 +68,7 @@ with arrived as (
     order by t.subsystem, t.key, w.reply_to, w.correlation_id
     on conflict do nothing
 )
-select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps from taken;
+select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run from taken;
 
 -- name: classify
 -- Finds out why jobs were not claimed. A repeat of a job that runs or waits is parked: its reply queue becomes a waiter, and a

@@ -231,7 +231,7 @@ begin
             select subsystem, key, created_at, group_position, case when claimed_at is null then due_at end as due_at from gaia.job
             where subsystem = s.subsystem and key = s.key and state in ('discarded', 'cancelled')
             for no key update) j
-        order by j.group_position nulls first, j.created_at, j.subsystem, j.key
+        order by j.created_at, j.group_position nulls first, j.subsystem, j.key
     loop
         perform gaia.run_again(one.subsystem, one.key, 'run again with its run');
         retried := retried + 1;

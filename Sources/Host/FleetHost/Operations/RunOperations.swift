@@ -188,7 +188,7 @@ package struct CancelRun: FleetOperation {
 package struct RetryRun: FleetOperation {
     package struct Answer: Codable, Sendable {
         package let name: String
-        /// Jobs that run again; jobs that must be resolved; and erased or replaced jobs, which stay as they are.
+        /// Jobs that run again; jobs that must be resolved; and jobs that stay as they are: see docs/runs.md.
         package let retried, indeterminate, leftOut: Int
         package let wasCancelled: Bool
 
@@ -202,7 +202,7 @@ package struct RetryRun: FleetOperation {
             var parts = ["Retried \(Format.jobs(retried))."]
             if wasCancelled { parts.append("The run is no longer cancelled.") }
             if indeterminate > 0 { parts.append("Indeterminate, for gaia job resolve: \(Format.jobs(indeterminate)).") }
-            if leftOut > 0 { parts.append("Erased or replaced, and left out: \(Format.jobs(leftOut)).") }
+            if leftOut > 0 { parts.append("Left out (erased, replaced, or stopped and not repeatable): \(Format.jobs(leftOut)).") }
             return parts.joined(separator: " ")
         }
     }
