@@ -191,6 +191,37 @@ package final class BrokerTransport: JobTransport {
 
     private func requestPart(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueReport] {
         guard let first = documents.first else { return [] }
+        let body = "{\"jobs\":[" + documents.map(\.line).joined(separator: ",") + "]}"
+        let (outcome, answer) = try await ask(Array(body.utf8), traceparent: first.job.traceparent, within: limit)
+        guard let answer else { return documents.map { _ in EnqueueReport(outcome) } }
+        guard let jobs = answer["jobs"]?.elements, jobs.count == documents.count else {
+            return documents.map { _ in EnqueueReport(status: "failed", message: Self.refusal(answer)) }
+        }
+        return jobs.map { EnqueueReport(answer: $0) }
+    }
+
+    package func send(_ signal: JobSignal) async throws {
+        let (outcome, answer) = try await ask(signal.request, traceparent: nil, within: timeout)
+        guard let answer else {
+            throw FleetClientError.unavailable(
+                "the broker has not confirmed the signal '\(signal.name)'; send it again: \(outcome)")
+        }
+        if SignalAnswer(rawValue: answer["status"]?.string ?? "") != nil { return }
+        let message = answer["message"]?.string ?? Self.refusal(answer)
+        switch SignalRefusal.Reason(rawValue: answer["code"]?.string ?? "") {
+        case .busy, .full, nil: throw FleetClientError.unavailable(message)
+        case let reason?: throw FleetClientError.rejected(signal.job, reason: reason.rawValue, message: message)
+        }
+    }
+
+    private static func refusal(_ answer: RawJSON) -> String {
+        "the dispatcher refused: \(answer["data"]?["error"]?["message"]?.string ?? "its answer cannot be read")"
+    }
+
+    /// Sends a request to the dispatcher. There is no answer if the broker has not confirmed it.
+    private func ask(_ body: [UInt8], traceparent: String?, within limit: Duration) async throws -> (
+        outcome: EnqueueOutcome, answer: RawJSON?
+    ) {
         try await awaitQueue(within: limit)
         let ticket = pending.expect("request")
         var properties = AMQPProperties()
@@ -199,24 +230,18 @@ package final class BrokerTransport: JobTransport {
         properties.correlationID = ticket.id
         properties.replyTo = queue.name
         properties.appID = name
-        if let traceparent = first.job.traceparent { properties.headers[JobHeader.traceparent] = .string(traceparent) }
-        let body = "{\"jobs\":[" + documents.map(\.line).joined(separator: ",") + "]}"
+        if let traceparent { properties.headers[JobHeader.traceparent] = .string(traceparent) }
         let message = AMQPMessage(
             exchange: FleetBroker.enqueueExchange, routingKey: "", mandatory: true, properties: properties,
-            body: Array(body.utf8))
+            body: body)
         let outcome = EnqueueOutcome(await producer.publisher.publish([message])[0])
-        guard outcome == .queued else { return documents.map { _ in EnqueueReport(outcome) } }
+        guard outcome == .queued else { return (outcome, nil) }
         pending.confirmed(ticket, again: message)
         guard let reply = try await pending.reply(to: ticket, within: limit) else {
             throw FleetClientError.unavailable(
                 "no dispatcher answered; the request stays in its queue until one runs: start gaia dispatcher")
         }
-        let answer = RawJSON(unchecked: String(decoding: reply, as: UTF8.self))
-        guard let jobs = answer["jobs"]?.elements, jobs.count == documents.count else {
-            let reason = answer["data"]?["error"]?["message"]?.string ?? "its answer cannot be read"
-            return documents.map { _ in EnqueueReport(status: "failed", message: "the dispatcher refused: \(reason)") }
-        }
-        return jobs.map { EnqueueReport(answer: $0) }
+        return (outcome, RawJSON(unchecked: String(decoding: reply, as: UTF8.self)))
     }
 
     private func awaitQueue(within limit: Duration) async throws {

@@ -109,7 +109,7 @@ public struct FleetClient: Service {
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             if let flaw = options.after.flaw(for: changed) { throw FleetClientError.invalid(flaw) }
             let results = try await transport.send(try changed.map { try options.document($0) })
-            handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1) }
+            handles = zip(changed, results).map { JobHandle(identity: $0.identity, result: $1, transport: transport) }
         }
         return handles
     }
@@ -126,6 +126,21 @@ public struct FleetClient: Service {
             for job in changed { try await transport.put(schedule: try options.document(job, cron: cron)) }
         }
     }
+
+    /// Sends a signal to a job, and returns when the ledger has it. The job need not exist yet. It needs a running dispatcher.
+    ///
+    /// - Parameters:
+    ///   - name: the name that the handler waits for.
+    ///   - job: the job's subsystem and key.
+    ///   - payload: what the handler gets, with at most 256 KiB as JSON.
+    ///   - key: makes a repeat harmless. Without one, the job gets a signal of this name only once.
+    /// - Throws: ``FleetClientError``: `rejected` if the job has ended or the key belongs to another signal. After `unavailable`, send
+    ///   the same signal again.
+    public func signal(
+        _ name: String, to job: JobIdentity, payload: some Encodable = Bool?.none, key: String? = nil
+    ) async throws {
+        try await transport.signal(name, to: job, payload: payload, key: key)
+    }
 }
 
 /// Waits for the result message of a job, and returns its body. Nil if the time is over.
@@ -138,9 +153,20 @@ package protocol JobTransport: Sendable {
     /// - Returns: a result for each job, in the same order.
     func send(_ documents: [JobDocument]) async throws -> [PendingResult]
     func put(schedule: JobDocument) async throws
+    func send(_ signal: JobSignal) async throws
 }
 
 extension JobTransport {
+    func signal(_ name: String, to job: JobIdentity, payload: some Encodable, key: String?) async throws {
+        let json: RawJSON
+        do { json = try RawJSON(PayloadCoding.encode(payload)) } catch {
+            throw FleetClientError.invalid("the payload of the signal '\(name)' cannot be written as JSON: \(error)")
+        }
+        let signal = JobSignal(name, to: job, payload: json, key: key)
+        if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
+        try await send(signal)
+    }
+
     /// Runs while `body` runs. If the transport has failed, its error is thrown, because it is the cause of the body's error.
     package func use<Value: Sendable>(
         isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value

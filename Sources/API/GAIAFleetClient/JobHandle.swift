@@ -5,6 +5,12 @@ public struct JobHandle<Parameters: JobParameters>: Sendable {
     /// Subsystem and key, as `gaia job show` takes them.
     public let identity: JobIdentity
     let result: PendingResult
+    let transport: any JobTransport
+
+    /// Sends a signal to the job: see ``FleetClient/signal(_:to:payload:key:)``.
+    public func signal(_ name: String, payload: some Encodable = Bool?.none, key: String? = nil) async throws {
+        try await transport.signal(name, to: identity, payload: payload, key: key)
+    }
 
     /// Waits until the job has ended, and returns its output as JSON. A timeout or a cancelled task ends only the wait, not the job.
     ///

@@ -4,6 +4,7 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import Logging
+import PostgresClient
 import Tracing
 
 /// Serves enqueue requests from the queue `gaia.enqueue`. A request can have many jobs. Immediate jobs are published to the
@@ -17,7 +18,10 @@ import Tracing
 ///
 /// `status` is one of ``EnqueueResult/Status``; ``Enqueuer`` decides it. A request is acknowledged after everything in the answer
 /// is stored safely. After a crash it is redelivered, and jobs that were already enqueued are recognised by their keys.
+///
+/// A request can also be one `JobSignal`.
 final class EnqueueService: Sendable {
+    private let store: FleetStore
     private let enqueuer: Enqueuer
     private let deadLetters: DeadLettering
     private let publisher: AMQPPublisher
@@ -33,7 +37,7 @@ final class EnqueueService: Sendable {
         store: FleetStore, publisher: AMQPPublisher, consumer: AMQPConsumer, name: String, payloadBytesMax: Int,
         check: JobCheck, metrics: RequestMetrics, logger: Logger
     ) {
-        self.metrics = metrics
+        (self.store, self.metrics) = (store, metrics)
         deadLetters = DeadLettering(store: store, publisher: publisher, name: name, logger: logger)
         enqueuer = Enqueuer(
             store: store, publisher: publisher, payloadBytesMax: payloadBytesMax, check: check, patience: Self.patience)
@@ -83,9 +87,11 @@ final class EnqueueService: Sendable {
                     delivery,
                     Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8"))
             }
-            request = try EnqueueRequest(delivery.body)
+            let json = try RawJSON(delivery.body)
+            if let signal = try JobSignal(request: json) { return await send(signal, delivery) }
+            request = try EnqueueRequest(compact: json.text[...].utf8)
         } catch {
-            return await refuse(delivery, Rejection(.invalidJSON, error.description))
+            return await refuse(delivery, Rejection(.invalidJSON, "\(error)"))
         }
         let tracer = InstrumentationSystem.tracer
         let traceparent = delivery.traceparent
@@ -102,23 +108,52 @@ final class EnqueueService: Sendable {
             request.jobs, producer: delivery.properties.appID,
             traceparent: tracer.traceparent(of: span.context) ?? traceparent, repeats: .published)
         metrics.answered(lines)
-        await answer(delivery, lines)
+        let body = "{\"jobs\":[" + lines.map(\.document).joined(separator: ",") + "]}"
+        let flawed = lines.filter { !$0.isSafe }
+        let flaw = flawed.first.map {
+            "\(flawed.count) of \(lines.count) jobs were not enqueued; the first: \($0.message ?? "")"
+        }
+        await answer(delivery, Array(body.utf8), flaw: flaw)
     }
 
-    private func answer(_ delivery: AMQPDelivery, _ lines: [EnqueueResult]) async {
-        guard let replyTo = delivery.properties.replyTo, !replyTo.isEmpty else {
-            return await conclude(delivery, lines)
-        }
+    private func send(_ signal: JobSignal, _ delivery: AMQPDelivery) async {
+        func isOutage(_ error: any Error) -> Bool { (error as? PostgresError)?.isTransient ?? false }
         var json = JSONWriter()
         json.beginObject()
-        json.member("jobs", json: "[" + lines.map(\.document).joined(separator: ",") + "]")
+        json.member("job", signal.job.description)
+        json.member("name", signal.name)
+        json.member("key", signal.key)
+        var flaw: String?
+        do {
+            let status = try await RetryLoop(limit: Self.patience)(isHopeless: { !isOutage($0) }) {
+                try await store.signal(signal)
+            }
+            json.member("status", status.rawValue)
+        } catch  where isOutage(error) || error is CancellationError {
+            logger.warning("a signal for \(signal.job) returns to its queue: \(error)")
+            return consumer.reject([delivery.tag], requeue: true)
+        } catch {
+            flaw = "\(error)"
+            json.member("status", "refused")
+            json.member("code", (error as? SignalRefusal)?.reason.rawValue ?? "not_sent")
+            json.member("message", "\(error)")
+        }
         json.endObject()
+        metrics.answered([])
+        await answer(delivery, json.bytes, flaw: flaw)
+    }
+
+    /// - Parameter flaw: what the answer refuses, if anything.
+    private func answer(_ delivery: AMQPDelivery, _ body: [UInt8], flaw: String?) async {
+        guard let replyTo = delivery.properties.replyTo, !replyTo.isEmpty else {
+            return await conclude(delivery, flaw: flaw)
+        }
         var properties = AMQPProperties()
         properties.contentType = "application/json"
         properties.messageID = delivery.properties.messageID.map { "\($0.prefix(utf8Count: 240))/answer" }
         properties.correlationID = delivery.properties.correlationID ?? delivery.properties.messageID
         properties.type = "gaia.enqueue.answer"
-        let message = AMQPMessage(exchange: "", routingKey: replyTo, properties: properties, body: json.bytes)
+        let message = AMQPMessage(exchange: "", routingKey: replyTo, properties: properties, body: body)
         var outcome = AMQPPublishOutcome.refused
         let end = ContinuousClock.now + Self.patience
         var failures = 0
@@ -134,7 +169,7 @@ final class EnqueueService: Sendable {
         case .refused, .returned, .unsendable:
             logger.error(
                 "an enqueue request was served, but the answer to \(replyTo) could not be delivered: \(outcome)")
-            await conclude(delivery, lines)
+            await conclude(delivery, flaw: flaw)
         case .unknown, .notSent:
             // The request is redelivered and answered again. Its jobs are recognised by their keys.
             logger.warning(
@@ -143,13 +178,11 @@ final class EnqueueService: Sendable {
         }
     }
 
-    /// Ends a request whose answer cannot be delivered. If jobs were not enqueued, the request goes to `gaia.dead` for an
+    /// Ends a request whose answer cannot be delivered. If something was refused, the request goes to `gaia.dead` for an
     /// operator.
-    private func conclude(_ delivery: AMQPDelivery, _ lines: [EnqueueResult]) async {
-        let flawed = lines.filter { !$0.isSafe }
-        guard let first = flawed.first else { return consumer.acknowledge([delivery.tag]) }
-        let text = "\(flawed.count) of \(lines.count) jobs were not enqueued; the first: \(first.message ?? "")"
-        await refuse(delivery, Rejection(.invalidParameters, text))
+    private func conclude(_ delivery: AMQPDelivery, flaw: String?) async {
+        guard let flaw else { return consumer.acknowledge([delivery.tag]) }
+        await refuse(delivery, Rejection(.invalidParameters, flaw))
     }
 
     private func refuse(_ delivery: AMQPDelivery, _ rejection: Rejection) async {

@@ -49,6 +49,7 @@ final class RetainDuty: Duty {
         }
         nextPage.withLock { $0 = 0 }
         _ = try await store.retainRest(retention, term: term)
+        while try await store.retainSignals(retention, term: term) { try await Task.sleep(for: Self.stepPause) }
         return Self.roundPause
     }
 }

@@ -12,6 +12,9 @@ package struct Retention: Sendable, Equatable {
         self.succeededHours = succeededHours
         self.discardedHours = discardedHours
     }
+
+    /// Rows that belong to no job, such as a signal whose job has not come.
+    fileprivate var otherHours: PostgresValue { .int32(Int32(max(succeededHours, 7 * 24))) }
 }
 
 extension FleetStore {
@@ -33,8 +36,14 @@ extension FleetStore {
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
     package func retainRest(_ retention: Retention, term: Int64) async throws -> Int {
-        let hours = max(retention.succeededHours, 7 * 24)
-        return Int(
-            try await pool.execute(SQL.retainRest, [.int32(Int32(hours)), .int64(term)]).only().get(0, as: Int64.self))
+        Int(try await pool.execute(SQL.retainRest, [retention.otherHours, .int64(term)]).only().get(0, as: Int64.self))
+    }
+
+    /// Deletes some old signals whose job has not come.
+    ///
+    /// - Returns: whether more can be left.
+    package func retainSignals(_ retention: Retention, term: Int64, atMost limit: Int32 = 5_000) async throws -> Bool {
+        let rows = try await pool.execute(SQL.retainSignals, [retention.otherHours, .int64(term), .int32(limit)])
+        return try rows.only().get(0, as: Int64.self) == limit
     }
 }

@@ -8,8 +8,8 @@ import FleetStore
 /// `gaia job`
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "job", abstract: "Find, show, explain, cancel, resolve or republish jobs.",
-        subcommands: [List.self, Show.self, Explain.self, Tree.self, Cancel.self, Resolve.self, Republish.self])
+        commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve or republish jobs.",
+        subcommands: [List.self, Show.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Republish.self])
 
     /// `gaia job list`
     struct List: AsyncParsableCommand {
@@ -112,6 +112,20 @@ extension JobCommand {
         return found.first
     }
 
+    /// The job with this key. If the subsystem is named, the ledger need not have it yet.
+    static func target(_ key: String, _ subsystem: String?, to verb: String, _ settings: FleetConfiguration)
+        async throws -> JobIdentity
+    {
+        let found = try only(await settings.perform(FindJobs(key, in: subsystem)).jobs, key)
+        if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
+        let named = subsystem.map { JobIdentity(subsystem: $0, key: key) } ?? JobIdentity(key)
+        guard let identity = found ?? named, JobType.isSubsystem(identity.subsystem) else {
+            throw ProcessFailure(
+                .notFound, "no job has the key '\(key)'; to \(verb) a job that is still in its queue, add --subsystem")
+        }
+        return identity
+    }
+
     /// `gaia job tree`
     struct Tree: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -168,14 +182,7 @@ extension JobCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                let found = try JobCommand.only(await loaded.perform(FindJobs(key, in: subsystem)).jobs, key)
-                if found == nil, let flaw = Job.flaw(inKey: key) { throw ProcessFailure(.usage, flaw) }
-                let named = subsystem.map { JobIdentity(subsystem: $0, key: key) } ?? JobIdentity(key)
-                guard let identity = found ?? named, JobType.isSubsystem(identity.subsystem) else {
-                    throw ProcessFailure(
-                        .notFound,
-                        "no job has the key '\(key)'; to cancel a job that is still in its queue, add --subsystem")
-                }
+                let identity = try await JobCommand.target(key, subsystem, to: "cancel", loaded)
                 switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
                 case .requested:
                     Terminal.print(

@@ -4,8 +4,8 @@ import Logging
 import PostgresClient
 import Synchronization
 
-/// Bounds what a principal has left in the queues and the ledger: jobs that have not ended, schedules, and cancellations of unknown
-/// keys.
+/// Bounds what a principal has left in the queues and the ledger: jobs that have not ended, schedules, and cancellations and signals
+/// for unknown keys.
 ///
 /// The ledger does not know the jobs in a queue, and the broker does not know their senders. So each is noted in
 /// `gaia.unfinished_job`, and a periodic count deletes the notes of those that have ended. A request needs no statement for this.
@@ -43,7 +43,7 @@ package final class UnfinishedJobs: Sendable {
 
     /// Call it before a request adds something. It reserves nothing, so concurrent requests can exceed the bound.
     ///
-    /// - Parameter toCancel: doubles the bound, so that a caller can cancel all the jobs that it has in queues.
+    /// - Parameter toCancel: doubles the bound, so that a caller can cancel or signal all the jobs that it has in queues.
     package func requireRoom(for caller: Caller, toCancel: Bool = false) throws(Problem) {
         let (owner, bound) = (AccessSecret.hash(caller.principal), bound(of: caller))
         if state.withLock({ $0.weights[owner, default: 0] }) < (toCancel ? 2 * bound : bound) { return }
@@ -62,7 +62,7 @@ package final class UnfinishedJobs: Sendable {
             bytes: job.payload.count + document.after.count * Self.upstreamBytes, for: caller)
     }
 
-    /// Charges a job, or the request to cancel it when it arrives.
+    /// Charges a job, or a cancellation or a signal that waits for it.
     package func add(_ job: JobIdentity, bytes: Int = 0, for caller: Caller) {
         let note = Note(owner: AccessSecret.hash(caller.principal), job: job, weight: 1 + bytes / Self.unitBytes)
         let (weight, unstored) = state.withLock { state in

@@ -24,6 +24,9 @@ with gone as (
             where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
               and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
                 not in ('succeeded', 'cancelled'))
+          -- Its caller has no copy of its result yet.
+          and not (j.is_called and exists (
+            select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))
         for update of j skip locked))
     returning subsystem, key
 ), cancellations as (
@@ -37,11 +40,32 @@ with gone as (
     -- This job has replaced the one whose message was dead-lettered.
     delete from gaia.dead_letter m using (select * from gone order by subsystem, key) g
     where m.subsystem = g.subsystem and m.key = g.key
+), signals as (
+    delete from gaia.signal
+    where ctid = any (array(
+        select s.ctid from gone g, lateral (select ctid from gaia.signal where key = g.key and subsystem = g.subsystem offset 0) s))
 ), dependencies as (
     delete from gaia.dependency d using gone g where d.subsystem = g.subsystem and d.key = g.key
 )
 select (select count(*) from gone) as removed,
     pg_relation_size('gaia.job') / current_setting('block_size')::int8 as pages;
+
+-- name: retainSignals
+-- Looks once at each old signal that was sent before its job. If the job has come, the signal goes with it. Otherwise it is deleted.
+-- $1 hours, $2 term, $3 at most
+with old as materialized (
+    select ctid as place, exists (select from gaia.job j where j.subsystem = s.subsystem and j.key = s.key offset 0) as has_job
+    from gaia.signal s
+    where is_early and sent_at < now() - $1::int4 * interval '1 hour' and exists (select from gaia.leader where term = $2)
+    order by sent_at
+    limit $3::int4
+    for update of s skip locked
+), kept as (
+    update gaia.signal set is_early = false where ctid = any (array(select place from old where has_job))
+), gone as (
+    delete from gaia.signal where ctid = any (array(select place from old where not has_job))
+)
+select count(*) from old;
 
 -- name: retainRest
 -- Deletes old rows that belong to jobs and workers. Rows that another statement has locked are left to the next round.

@@ -122,6 +122,37 @@ end $$;
 create or replace trigger job_attempt before update of output, progress on gaia.job
 for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
 
+-- Removes the texts of an erased job from its steps, its signals and the steps that have called it.
+create or replace function gaia.erase_steps(j gaia.job) returns void
+language plpgsql as $$
+begin
+    update gaia.step set state = 'erased', output = null
+    where key = j.key and subsystem = j.subsystem and state = 'succeeded' and output <> 'null';
+    update gaia.step set output = gaia.erased_output(state, output)
+    where key = j.key and subsystem = j.subsystem and output <> gaia.erased_output(state, output);
+    update gaia.signal set payload = null where key = j.key and subsystem = j.subsystem and payload <> 'null';
+    if j.is_called then
+        update gaia.step set output = gaia.erased_output(state, output)
+        where child_key = j.key and child_subsystem = j.subsystem and output <> gaia.erased_output(state, output);
+    end if;
+end $$;
+
+-- What a call keeps of the output or the error of an erased job.
+create or replace function gaia.erased_output(step_state text, output text) returns text
+language sql immutable as $$
+    select case step_state when 'failed' then (output::jsonb || '{"message": "(erased)"}')::text else 'null' end
+$$;
+
+-- Whoever stores the output of a step also updates its job. So this covers later attempts and operators too.
+create or replace function gaia.screen_steps() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform gaia.erase_steps(new);
+    return null;
+end $$;
+create or replace trigger job_erased after insert or update on gaia.job
+for each row when (new.erased) execute function gaia.screen_steps();
+
 -- A schedule loses the entries of erased people, and is refused if it is for nobody else.
 create or replace function gaia.screen_schedule() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -296,4 +327,5 @@ begin
 end $$;
 
 revoke execute on function gaia.erase_from_backlog, gaia.erased_among, gaia.without_erased, gaia.screen_attempt, gaia.screen_schedule,
-    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.is_erased from public;
+    gaia.screen_job, gaia.watch_people, gaia.declare_people, gaia.erase_jobs, gaia.is_erased, gaia.erase_steps, gaia.screen_steps
+from public;

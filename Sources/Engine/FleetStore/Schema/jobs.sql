@@ -329,11 +329,11 @@ $$;
 -- use up its key, unless it still has a place in the backlog.
 create or replace function gaia.is_free(j gaia.job) returns boolean
 language sql stable as $$
-    select j.state = 'discarded' and j.claimed_at is null and not gaia.is_in_backlog(j.subsystem, j.key)
+    select j.state = 'discarded' and j.claimed_at is null and not j.is_called and not gaia.is_in_backlog(j.subsystem, j.key)
 $$;
 
--- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters are deleted too: they must not
--- get the result of the next job with this key. Returns how many jobs were deleted.
+-- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters and signals are deleted too:
+-- they are not for the next job with this key. Returns how many jobs were deleted.
 -- It runs with the rights of the schema's owner, since every role that can enqueue needs it.
 -- It deletes the dependencies of the jobs too.
 create or replace function gaia.free_keys(subsystems text[], keys text[]) returns integer
@@ -361,6 +361,7 @@ begin
     delete from gaia.scheduled_job where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     delete from gaia.waiter where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     delete from gaia.dependency where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    delete from gaia.signal where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     return cardinality(the_keys);
 end $$;
 revoke execute on function gaia.free_keys from public;

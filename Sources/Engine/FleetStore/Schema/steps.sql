@@ -34,6 +34,7 @@ language plpgsql as $$
 declare
     one gaia.step;
     bytes bigint := 0;
+    is_erased boolean;
 begin
     for one in
         select * from gaia.step
@@ -42,11 +43,14 @@ begin
     loop
         if one.kind = 'call' then
             select case c.state when 'succeeded' then c.state else 'failed' end, case c.state when 'succeeded' then c.output
-                else (((c.errors -> -1) - array['at', 'lost']) || jsonb_build_object('state', c.state))::text end
-            into one.state, one.output
+                else (((c.errors -> -1) - array['at', 'lost']) || jsonb_build_object('state', c.state))::text end, gaia.is_erased(c)
+            into one.state, one.output, is_erased
             from gaia.job c
             where c.subsystem = one.child_subsystem and c.key = one.child_key and c.state in ('succeeded', 'discarded', 'cancelled');
             continue when not found;
+            if is_erased then
+                one.output := gaia.erased_output(one.state, one.output);
+            end if;
         elsif one.kind = 'signal' then
             continue when one.token <> j.token;
             update gaia.signal set read_by = one.name
@@ -57,7 +61,8 @@ begin
                 order by s.number
                 limit 1)
             returning payload into one.output;
-            one.state := case when found then 'succeeded' when one.until <= now() then 'timed-out' end;
+            one.state := case when found and one.output is null then 'erased' when found then 'succeeded'
+                when one.until <= now() then 'timed-out' end;
             continue when one.state is null;
         else
             continue when one.until > now();
@@ -80,8 +85,12 @@ declare
     j gaia.job;
     due timestamptz;
 begin
-    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and (steps > 0 or run is not null);
-    if not found or gaia.cancel_with_run(j) or j.steps = 0 then
+    select * into j from gaia.job where subsystem = the_subsystem and key = the_key and (steps > 0 or run is not null or erased);
+    -- The job may have arrived while the transaction of a signal was open.
+    if j.erased then
+        perform gaia.erase_steps(j);
+    end if;
+    if j.key is null or gaia.cancel_with_run(j) or j.steps = 0 then
         return;
     end if;
     perform gaia.end_waits(j);
@@ -222,6 +231,10 @@ begin
     end if;
     -- This waits for a completion of the child that is in progress. A later one sees the step.
     update gaia.job set is_called = true where subsystem = child_subsystem and key = child_key;
+    if not found then
+        -- Retention has just deleted an old job with this key.
+        select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child);
+    end if;
 exception when data_exception or unique_violation then
     get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
     flaw := concat_ws('; ', flaw, nullif(hint, ''));

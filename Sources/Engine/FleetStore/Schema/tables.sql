@@ -591,7 +591,8 @@ create table gaia.step (
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
     -- 'started': it must not be repeated, and has begun. 'failed': its child has. 'timed-out': no signal came in time.
-    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out')),
+    -- 'erased': it had succeeded, and its output was erased with a person.
+    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased')),
     -- The last attempt that wrote it, and the last one that was told to wait for it.
     token bigint not null,
     awaited_by bigint,

@@ -46,7 +46,9 @@ extension FleetOperation {
     package func perform(in context: OperationContext) async throws -> Answer {
         try await check(in: context)
         // What users do with their own jobs is the traffic of an application, and would put their ids on record.
-        guard let change, context.confinedUser == nil else { return try await run(in: context) }
+        guard let change, context.confinedUser == nil, !change.isTraffic || context.has(.operate) else {
+            return try await run(in: context)
+        }
         return try await context.store.record(change, by: context.actorAndEntrance, outcome: outcome) {
             try await run(in: context)
         }
@@ -119,8 +121,12 @@ package struct OperationContext: Sendable {
 /// A line under Activity.
 package struct Change: Sendable {
     let verb, target: String
+    let isTraffic: Bool
 
-    package init(_ verb: String, on target: String) { (self.verb, self.target) = (verb, target) }
+    /// - Parameter isTraffic: whether applications do this all the time. Then it is recorded only for operators.
+    package init(_ verb: String, on target: String, isTraffic: Bool = false) {
+        (self.verb, self.target, self.isTraffic) = (verb, target, isTraffic)
+    }
 }
 
 extension FleetStore {

@@ -36,7 +36,7 @@ extension OperationContext {
         return []
     }
 
-    /// Whether the caller's grants `read:` and `cancel:` hold for this job.
+    /// Whether the caller's grants `read:`, `cancel:` and `signal:` hold for this job.
     private func owns(_ job: JobRecord) -> Bool {
         guard let user = confinedUser else { return true }
         return job.subject.map { ExactText($0) } == ExactText(user) && !settings.features.isInternal(job.type)
@@ -103,7 +103,7 @@ package struct FindJobs: FleetOperation {
     package struct Answer: Codable, Sendable { package let jobs: [RawJSON] }
 
     package static let endpoint = Endpoint(
-        .get, "/v1/job-records", needs: .scoped("read", "view", "cancel"), members: ["key", "subsystem"])
+        .get, "/v1/job-records", needs: .scoped("read", "view", "cancel", "signal"), members: ["key", "subsystem"])
     let key: String
     let subsystem: String?
 

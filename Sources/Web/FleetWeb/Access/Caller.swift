@@ -26,7 +26,7 @@ package struct Caller: Sendable {
         (self.principal, self.name, self.user, self.grants, self.kinds) = (principal, name, user, grants, kinds)
     }
 
-    /// The user whose grants `enqueue:`, `read:` and `cancel:` hold only for that user's own jobs. Nil for operators and stored tokens.
+    /// The user whose grants for jobs, such as `read:`, hold only for that user's own jobs. Nil for operators and stored tokens.
     package var confinedUser: String? { has(.operate) ? nil : user }
 
     package func has(_ grant: Grant) -> Bool { grants.contains { kinds.covers($0, grant) } }

@@ -38,7 +38,7 @@ package enum TokenRole: String, Sendable, CaseIterable {
     case viewer, `operator`, admin
 }
 
-/// What the grants with one name mean. The host has five kinds, and features add theirs.
+/// What the grants with one name mean. The host has six kinds, and features add theirs.
 package struct GrantKind: Sendable {
     package let name: String
     /// What stands for the scope in help texts, such as `SUBSYSTEM`. Nil if this kind has no scope.
@@ -93,6 +93,7 @@ package final class GrantKinds: Sendable {
                 .jobs("enqueue", "Enqueue jobs of a subsystem or a type."),
                 .jobs("read", "Read such jobs, with their payloads and results."),
                 .jobs("cancel", "Cancel such jobs."),
+                .jobs("signal", "Send signals to such jobs."),
                 GrantKind(
                     "view", help: "See the state of the fleet, without private payloads.", roles: [.viewer, .operator]),
                 GrantKind("operate", help: "Change the fleet: pause, replay, set limits and more.", roles: [.operator]),

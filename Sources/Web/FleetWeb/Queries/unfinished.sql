@@ -19,7 +19,8 @@ with step as (
             (select j.state in ('scheduled', 'queued', 'running', 'retrying') from gaia.job j
                 where j.subsystem = s.subsystem and j.key = s.key),
             s.at > now() - interval '1 day'
-                or (select count(*) > 0 from gaia.cancellation c where c.subsystem = s.subsystem and c.key = s.key)) end
+                or (select count(*) > 0 from gaia.cancellation c where c.subsystem = s.subsystem and c.key = s.key)
+                or exists (select from gaia.signal g where g.key = s.key and g.subsystem = s.subsystem offset 0)) end
 ), deleted as (
     delete from gaia.unfinished_job
     where id = any (array(

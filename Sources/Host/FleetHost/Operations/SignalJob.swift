@@ -1,0 +1,72 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import Hummingbird
+
+/// Sends a signal to a job, which need not exist yet.
+package struct SignalJob: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let job, name, key: String
+        package let status: SignalAnswer
+    }
+
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{job}/signals", needs: .scoped("signal"), members: ["name", "payload", "key"])
+    let subsystem, job, name: String
+    let payload: RawJSON?
+    let key: String?
+
+    package init(_ signal: JobSignal) {
+        (subsystem, job, name) = (signal.job.subsystem, signal.job.key, signal.name)
+        (payload, key) = (signal.payload, signal.key)
+    }
+
+    package var change: Change? { Change("signal", on: "\(subsystem)/\(job)", isTraffic: true) }
+
+    package func check(in context: OperationContext) async throws {
+        try context.require("signal", within: subsystem)
+        let record = try await context.job(subsystem, job, toChange: true).record
+        if let record { return try context.require(Grant("signal", record.type)) }
+        // The ledger keeps the signal for a week, and gives it to a job of any type and any user.
+        guard context.confinedUser == nil, context.has(Grant("signal", subsystem)) else {
+            let other = context.confinedUser == nil ? ", or use a token with the grant signal:\(subsystem)" : ""
+            throw Problem(
+                .notFound, "you have no job with this key yet; if you have just enqueued it, try again soon\(other)")
+        }
+        if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        let (identity, record) = try await context.job(subsystem, job, toChange: true)
+        let signal = JobSignal(name, to: identity, payload: payload, key: key)
+        let status: SignalAnswer
+        do { status = try await context.store.signal(signal) } catch let refusal as SignalRefusal {
+            throw Problem(refusal)
+        }
+        if record == nil, status == .sent, let caller = context.caller {
+            context.unfinished?.add(identity, bytes: signal.payload.text.utf8.count, for: caller)
+        }
+        return Answer(job: identity.description, name: name, key: signal.key, status: status)
+    }
+
+    package func outcome(of answer: Answer) -> String? {
+        answer.status == .sent ? "The signal '\(name)' was sent." : "The job already has the signal '\(name)'."
+    }
+
+    package func response(_ answer: Answer) throws -> Response {
+        .json(answer.status == .sent ? .accepted : .ok, try Self.json(answer))
+    }
+}
+
+extension Problem {
+    fileprivate init(_ refusal: SignalRefusal) {
+        switch refusal.reason {
+        case .invalid: self.init(.unprocessableContent, refusal.description)
+        case .conflict, .ended: self.init(.conflict, refusal.description)
+        case .full: self = .tooMany(refusal.description, retryAfter: 10)
+        case .busy: self = .unavailable(refusal.description)
+        }
+        code = refusal.reason.rawValue
+    }
+}

@@ -1,0 +1,49 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+
+extension JobCommand {
+    /// `gaia job signal`
+    struct Signal: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Send a signal to a job.",
+            discussion: """
+                The signal is kept until the job waits for it. If you name the subsystem, the job need not exist yet. \
+                Exit status 66 if no job has this key, 65 if the job has ended or --key belongs to another signal.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: ArgumentHelp("The job's idempotency key, or SUBSYSTEM/KEY.", valueName: "key"))
+        var job: String
+        @Argument(help: "The name of the signal.")
+        var name: String
+        @Option(
+            name: .long, help: "The subsystem, if several subsystems use the key or no worker has claimed the job yet.",
+            transform: subsystemName)
+        var subsystem: String?
+        @Option(name: .long, help: "The payload, as JSON.")
+        var payload = "null"
+        @Option(name: .long, help: "Makes a repeat harmless. Without it, the job gets a signal of this name only once.")
+        var key: String?
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let document: RawJSON
+                do { document = try RawJSON(payload) } catch { throw ProcessFailure(.usage, "--payload: \(error)") }
+                if let flaw = StepLimit.flaw(inName: name) { throw ProcessFailure(.usage, flaw) }
+                let loaded = try settings.load()
+                let identity = try await JobCommand.target(job, subsystem, to: "signal", loaded)
+                let answer = try await loaded.perform(
+                    SignalJob(JobSignal(name, to: identity, payload: document, key: key)))
+                if json { return Terminal.print(try Terminal.json(answer)) }
+                Terminal.print(
+                    answer.status == .sent
+                        ? "the signal '\(name)' was sent to \(answer.job)"
+                        : "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key")
+            }
+        }
+    }
+}
