@@ -36,6 +36,11 @@ public struct JobRecorder: Sendable {
     /// The schedules, sorted by name. They create no jobs here.
     public var schedules: [JobDocument] { transport.schedules }
 
+    /// The signals that were sent, in order and without repeats.
+    public var signals: [(job: JobIdentity, name: String, payload: RawJSON)] {
+        transport.signals.map { ($0.job, $0.name, $0.payload) }
+    }
+
     /// The parameters of the jobs of one type, decoded as a worker decodes them.
     public func parameters<Parameters: JobParameters>(of _: Parameters.Type) throws -> [Parameters] {
         try jobs.filter { $0.job.type == Parameters.type }.map {
@@ -48,6 +53,7 @@ private final class RecordingTransport: JobTransport {
     private struct State {
         var jobs: [JobDocument] = []
         var schedules: [ExactText: JobDocument] = [:]
+        var signals: [JobSignal] = []
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
         var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
@@ -63,6 +69,20 @@ private final class RecordingTransport: JobTransport {
     var schedules: [JobDocument] { state.withLock { $0.schedules.values.sorted { $0.job.key < $1.job.key } } }
 
     func put(schedule: JobDocument) { state.withLock { $0.schedules[ExactText(schedule.job.key)] = schedule } }
+
+    var signals: [JobSignal] { state.withLock { $0.signals } }
+
+    func send(_ signal: JobSignal) throws {
+        let first = state.withLock { state -> JobSignal in
+            let first = state.signals.first { $0.job == signal.job && ExactText($0.key) == ExactText(signal.key) }
+            if first == nil { state.signals.append(signal) }
+            return first ?? signal
+        }
+        if first.name == signal.name, RawJSON.areSame(first.payload.text, signal.payload.text) { return }
+        throw FleetClientError.rejected(
+            signal.job, reason: SignalRefusal.Reason.conflict.rawValue,
+            message: "the key belongs to another signal; give the signal '\(signal.name)' a key of its own")
+    }
 
     func run() async {
         let (never, continuation) = AsyncStream<Never>.makeStream()

@@ -24,7 +24,8 @@ package final class StepStore: Sendable {
         return try rows.reduce(into: [:]) { steps, row in
             let kind: String = try row.get(1)
             guard let kind = StepKind(rawValue: kind) else { throw UnknownState(name: kind) }
-            steps[Array(try row.get(0, as: String.self).utf8)] = try (kind, StepAnswer(row.get(2), row.get(3)))
+            let name: String = try row.get(0)
+            steps[Array(name.utf8)] = try (kind, StepAnswer(row.get(2), row.get(3), step: name, of: job))
         }
     }
 
@@ -33,7 +34,7 @@ package final class StepStore: Sendable {
     /// - Throws: `PostgresError`.
     package func write(_ write: StepWrite, step name: String, of claim: ClaimID) async throws -> StepAnswer {
         let row = try await send(write, step: name, of: claim, sender: [])
-        return try StepAnswer(row.answer, row.result)
+        return try StepAnswer(row.answer, row.result, step: name, of: claim.identity)
     }
 
     /// The same for another statement.
@@ -84,7 +85,7 @@ package final class StepStore: Sendable {
 
 extension StepAnswer {
     /// From the columns of `gaia.write_step`.
-    fileprivate init(_ answer: String, _ result: String?) throws {
+    fileprivate init(_ answer: String, _ result: String?, step name: String, of job: JobIdentity) throws {
         switch answer {
         case "succeeded": self = .succeeded(output: result ?? "null")
         case "failed": self = .failed(error: result ?? "{}")
@@ -95,6 +96,9 @@ extension StepAnswer {
         case "repeated": self = .repeated(output: result ?? "null")
         case "stale": self = .stale
         case "invalid": self = .invalid(result ?? "")
+        case "erased":
+            self = .invalid(
+                "the result of the step '\(name)' was erased; to run it again: gaia job replay \(job) --from \(name)")
         default: throw UnknownState(name: answer)
         }
     }

@@ -32,6 +32,7 @@ final class Dashboard: Sendable {
         }
         action("enqueue") { try await $0.enqueue() }
         action("cancel") { try $0.cancel() }
+        action("signal") { try $0.signal() }
         action("run now") { try $0.runNow() }
         action("replay") { try await $0.replay() }
         action("resolve") { try $0.resolve() }

@@ -192,6 +192,7 @@ private struct Bench {
                 CronSchedule(name: "shown", expression: CronExpression("@yearly"), type: "gaia.noop.v1", payload: "{}"))
             return "shown"
         case "NAME": return "nightly"
+        case "JOB" where command.hasPrefix("gaia job signal"): return try await waitingJob()
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()
         case "RUN": return try await waitingRun(isCancelled: command.hasPrefix("gaia run retry"))
         case "MESSAGE": return try await deadMessage()

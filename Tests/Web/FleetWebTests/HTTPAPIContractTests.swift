@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 20), (["workers"], 10), (["control"], 13),
+            (["jobs", "schedules", "registry", "service"], 21), (["workers"], 10), (["control"], 13),
             (["runs"], 4),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
@@ -31,6 +31,7 @@ struct HTTPAPIContractTests {
                 ("/v1/jobs", "get", ["200", "500"]), ("/v1/job-records", "get", ["200", "500"]),
                 ("/v1/job-explanations", "get", ["200", "404", "500"]),
                 ("/v1/jobs/{subsystem}/{key}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
+                ("/v1/jobs/{subsystem}/{job}/signals", "post", ["200", "202", "404", "409", "415", "422", "500"]),
                 ("/v1/failures/{group}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/schedules", "get", ["200", "500"]),
                 ("/v1/schedules/{name}", "get", ["200", "404", "500"]),

@@ -91,7 +91,9 @@ with now_leading as (
         select c.ctid
         from gaia.cancellation c
         where c.requested_at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
-        for update skip locked))
+          -- It takes effect when an operator lets the job continue.
+          and (select j.state from gaia.job j where j.subsystem = c.subsystem and j.key = c.key) is distinct from 'indeterminate'
+        for update of c skip locked))
     returning 1
 ), run_cancellations as (
     delete from gaia.run_cancellation

@@ -20,3 +20,10 @@ select gaia.suspend(subsystem, key, token)::text from unnest($1::text[], $2::tex
 -- name: sendSignal
 -- $1 job as SUBSYSTEM/KEY, $2 name, $3 payload, $4 key
 select gaia.send_signal($1, $2, $3, $4);
+
+-- name: awaitedSignals
+-- $1 subsystem, $2 key, $3 at most
+select distinct on (signal) signal, number || '-' || (extract(epoch from started_at) * 1e6)::int8 as wait
+from gaia.awaited_steps($1, $2) where kind = 'signal'
+order by signal, number
+limit $3::int4;

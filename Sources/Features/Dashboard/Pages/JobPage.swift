@@ -6,7 +6,7 @@ import FleetStore
 import FleetWeb
 
 extension DashboardPages {
-    private func identity() throws -> JobIdentity {
+    func identity() throws -> JobIdentity {
         guard let job = JobIdentity(self["id"]), JobType.isSubsystem(job.subsystem), Job.flaw(inKey: job.key) == nil
         else {
             throw PageError("Name the job as SUBSYSTEM/KEY.", status: 404)
@@ -45,6 +45,7 @@ extension DashboardPages {
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.
         let isLarge = (tree.upstream + tree.downstream).contains { $0.count > 1_000 }
+        let signals = try await signalForms(record)
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state
         return WebPage(
@@ -53,7 +54,7 @@ extension DashboardPages {
                 <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, version(record)))</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
-                \(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
+                \(signals)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
                 \(HTML.section("Details", details(record)))</div></div>

@@ -97,6 +97,7 @@ package struct ForgetPerson: FleetOperation {
         Erasure(
             "ledger", .unreachable,
             "jobs that do not declare the person or are unreadable, and ids in names that you chose"),
+        Erasure("queues", .unreachable, "dead-lettered signals, which declare nobody; see 'gaia dead list'"),
         Erasure("logs", .unreachable, "keys and paths that you chose, and why messages were rejected; also in traces"),
         Erasure(
             "servers", .unreachable,

@@ -35,6 +35,9 @@ package struct SignalJob: FleetOperation {
                 .notFound, "you have no job with this key yet; if you have just enqueued it, try again soon\(other)")
         }
         if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
+        guard try await context.store.knownTypes().subsystems.contains(subsystem) else {
+            throw Problem(.notFound, "there is no subsystem '\(subsystem)'; name the job as SUBSYSTEM/KEY")
+        }
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
