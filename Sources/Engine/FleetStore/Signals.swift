@@ -34,7 +34,8 @@ extension FleetStore {
     }
 
     /// The names of the signals that a job waits for. `wait` identifies the first step that waits for each.
-    package func awaitedSignals(of job: JobIdentity, atMost limit: Int32) async throws -> [(name: String, wait: String)] {
+    package func awaitedSignals(of job: JobIdentity, atMost limit: Int32) async throws -> [(name: String, wait: String)]
+    {
         try await pool.execute(SQL.awaitedSignals, [.text(job.subsystem), .text(job.key), .int32(limit)]).map {
             (try $0.get(0), try $0.get(1))
         }

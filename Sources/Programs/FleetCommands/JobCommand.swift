@@ -9,7 +9,9 @@ import FleetStore
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve or republish jobs.",
-        subcommands: [List.self, Show.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Republish.self])
+        subcommands: [
+            List.self, Show.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Republish.self,
+        ])
 
     /// `gaia job list`
     struct List: AsyncParsableCommand {
