@@ -65,10 +65,8 @@ package final class AttemptSteps: Sendable {
             return (state.outcome, state.started.min { $0.key < $1.key }?.value, exchange(&state.waiters, with: [:]))
         }
         for waiter in waiters.values { waiter.release.finish() }
-        let isUnsafe = if case .failed(let failure) = outcome { failure.kind == .unsafe } else { false }
-        let outcome = (isUnsafe ? outcome : suspension ?? outcome).after(interruption, timeout: timeout)
-        if case .succeeded = outcome { return outcome }
-        return started.map { .failed(StepError.indeterminate(step: $0.name, reason: $0.reason).failure) } ?? outcome
+        let unfinished = started.map { StepError.indeterminate(step: $0.name, reason: $0.reason) }
+        return outcome.after(interruption, timeout: timeout, suspension: suspension, unfinished: unfinished)
     }
 
     /// Returns an error when the attempt is closed, or when the task is cancelled. In that case the attempt goes on without this wait.

@@ -72,23 +72,17 @@ package protocol StepLedger: Sendable {
 }
 
 extension Outcome {
-    /// How an attempt ends that a step has told to wait. It waits even if its handler has caught that, and has returned or thrown
-    /// something else. Only an effect that is in doubt, or a cancellation, goes first.
-    package var afterOpenWait: Outcome {
-        switch self {
-        case .cancelled: self
-        case .failed(let failure) where failure.kind == .unsafe: self
-        default: .suspended
-        }
-    }
-}
-
-extension JobFailure {
-    /// Ends an attempt that leaves a step without a result, although the step must not be repeated.
-    package static func indeterminate(step name: String) -> JobFailure {
-        JobFailure(
-            .unsafe, code: "step.indeterminate",
-            message: "the step '\(name)' has begun, has no result, and must not be repeated; "
-                + "decide with: gaia job resolve --step")
+    /// The final outcome of an attempt with steps, for all kinds of worker.
+    ///
+    /// - Parameters:
+    ///   - suspension: how a wait has ended the attempt. That holds even if the handler has then returned or thrown something else.
+    ///   - unfinished: about a step that must not be repeated, and has begun without a result.
+    package func after(
+        _ interruption: Interruption?, timeout: Duration, suspension: Outcome?, unfinished: StepError?
+    ) -> Outcome {
+        let isUnsafe = if case .failed(let failure) = self { failure.kind == .unsafe } else { false }
+        let outcome = (isUnsafe ? self : suspension ?? self).after(interruption, timeout: timeout)
+        if case .succeeded = outcome { return outcome }
+        return unfinished.map { .failed($0.failure) } ?? outcome
     }
 }

@@ -24,6 +24,9 @@ struct HistoryPlayer {
     private var delivery: BacklogDelivery?
     /// The attempt that runs.
     private var ownership: Ownership?
+    /// The step that must not be repeated, if it has begun.
+    private var unfinished: StepError?
+    private var isWaiting = false
 
     init(_ kind: WorkerKind, isRepeatable: Bool, _ pull: PullLedger) async throws {
         switch kind {
@@ -51,16 +54,22 @@ struct HistoryPlayer {
     /// - Returns: the end, in the form of ``JobHistory/summary``.
     mutating func play(_ events: [JobHistory.Event], key: String) async throws -> String {
         (self.key, runs, hasMessage) = (key, [], kind == .swiftInFifo)
+        (unfinished, isWaiting) = (nil, false)
         if !hasMessage { _ = try await store.store([request], by: pull.intake) }
         for event in events { try await apply(event) }
         if isPaused { try await apply(.pause) }
+        do {
+            if isWaiting { try await apply(.signal) }
+        } catch let refusal as SignalRefusal where refusal.reason == .ended {
+            // The end of the history shows whether that is right.
+        }
         if ownership == nil { try await apply(.claim) }
         if ownership != nil { try await end(with: .succeeded(output: "1")) }
         try await lead()
         let end: String = try await pull.value(
             """
-            select format('%s in attempt %s, crashes %s, errors [%s], rows %s', state, attempt, crashes,
-                (select string_agg(e ->> 'code', ' ') from jsonb_array_elements(errors) e),
+            select format('%s in attempt %s, crashes %s, errors [%s], steps %s, rows %s', state, attempt, crashes,
+                (select string_agg(e ->> 'code', ' ') from jsonb_array_elements(errors) e), steps,
                 (select count(*) from gaia.backlog))
             from gaia.job where key = '\(key)'
             """)
@@ -86,7 +95,23 @@ struct HistoryPlayer {
                 isPaused
                 ? try await store.resume(Ledger.subsystem) : try await store.pause(Ledger.subsystem, reason: "")
             isPaused.toggle()
+        case .record: _ = try await write(.record(output: "1", took: .zero), step: "recorded")
+        case .start:
+            _ = try await write(.start, step: "once")
+            unfinished = .indeterminate(step: "once", reason: "")
+        case .wait:
+            isWaiting = try await write(.signal("go", within: nil), step: "go") == .waiting
+            if isWaiting { try await end(with: .suspended) }
+        case .signal:
+            isWaiting = false
+            _ = try await store.signal(JobSignal("go", to: Ledger.identity(key)))
+            _ = try await store.followWakes(atMost: 10, term: pull.term)
         }
+    }
+
+    private func write(_ write: StepWrite, step name: String) async throws -> StepAnswer {
+        let claim = ClaimID(Ledger.identity(key), token: try #require(ownership, "\(key) does not run").token)
+        return try await StepStore(store).write(write, step: name, of: claim)
     }
 
     // MARK: The leader
@@ -148,7 +173,8 @@ struct HistoryPlayer {
         let interruption = try await store.cancelledJobs(owner).first.map { Interruption.cancelled($0.reason) }
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
-            outcome.after(interruption, timeout: .zero), attempt: owned.attempt, attemptsMax: owned.attemptsMax,
+            outcome.after(interruption, timeout: .zero, suspension: nil, unfinished: unfinished),
+            attempt: owned.attempt, attemptsMax: owned.attemptsMax,
             policy: RetryPolicy(), using: &random)
         _ = try await pull.ledger.complete(key, owned, settlement)
         try await acknowledge()

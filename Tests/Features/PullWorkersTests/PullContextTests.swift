@@ -10,14 +10,14 @@ import WebTestKit
 extension PullTestWorker {
     /// Sends a request of one running job.
     @discardableResult
-    fileprivate func ask(_ verb: String, _ job: JSONValue, _ more: String = "") async throws -> HTTPAnswer {
+    func ask(_ verb: String, _ job: JSONValue, _ more: String = "") async throws -> HTTPAnswer {
         try await send(verb, #", "id": \#(job["id"]?.text() ?? ""), "token": \#(job["token"]?.int ?? 0)\#(more)"#)
     }
 }
 
 extension HTTPAnswer {
     /// The code of an error, or the status.
-    fileprivate var word: String { json["code"]?.string ?? "\(status)" }
+    var word: String { json["code"]?.string ?? "\(status)" }
 }
 
 @Suite("Workflows, locks and limits of pull workers", .timeLimit(.minutes(30)))

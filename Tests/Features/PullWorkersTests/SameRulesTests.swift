@@ -24,7 +24,7 @@ struct SameRulesTests {
             Set(histories.map { "\($0.state) \($0.state == .succeeded ? "" : $0.errors.last ?? "")" }) == [
                 "succeeded ", "cancelled cancelled", "indeterminate worker-lost", "discarded busy",
                 "discarded deadline",
-                "discarded poison",
+                "discarded poison", "indeterminate step.indeterminate",
             ])
     }
 }
@@ -45,6 +45,10 @@ struct JobHistory: Sendable {
         case deadline
         /// The subsystem is paused, or resumed.
         case pause
+        /// The handler records a step, or starts one that must not be repeated.
+        case record, start
+        /// The handler waits for a signal, and somebody sends that signal.
+        case wait, signal
     }
 
     static let attemptsMax = 2
@@ -72,16 +76,26 @@ struct JobHistory: Sendable {
             all += short
         }
         for _ in 1...3 { long = extend(extend(long, by: [.claim]), by: [.snooze, .fail, .die, .restart]) }
-        return all + long + extend(long, by: [.cancel, .deadline])
+        // A wait between two unsuccessful attempts.
+        var waiting = [JobHistory(isRepeatable: isRepeatable)]
+        let ends: [Event] = [.fail, .die]
+        for events in [[.claim], ends, [.claim], [.wait], [.signal], [.claim], ends] {
+            waiting = extend(waiting, by: events)
+        }
+        return all + long + extend(long, by: [.cancel, .deadline]) + waiting
     }
 
     var summary: String {
-        "\(state.rawValue) in attempt \(attempt), crashes \(crashes), errors [\(errors.joined(separator: " "))], rows 0, runs \(runs)"
+        let steps = events.count { [.record, .start, .wait].contains($0) }
+        return
+            "\(state.rawValue) in attempt \(attempt), crashes \(crashes), errors [\(errors.joined(separator: " "))], "
+            + "steps \(steps), rows 0, runs \(runs)"
     }
 
-    /// The history after the pause has ended, and a worker has let the job succeed if it could start.
+    /// The history after the pause and the wait have ended, and a worker has let the job succeed if it could start.
     func finished() -> JobHistory {
         var history = isPaused ? adding(.pause) : self
+        if history.state == .scheduled { history = history.adding(.signal) }
         if history.state == .queued { history = history.adding(.claim) }
         if history.state == .running { history.state = .succeeded }
         return history
@@ -91,6 +105,8 @@ struct JobHistory: Sendable {
 
     private var isPaused: Bool { !events.count { $0 == .pause }.isMultiple(of: 2) }
 
+    private var hasStarted: Bool { events.contains(.start) }
+
     private func allows(_ event: Event) -> Bool {
         switch event {
         case .claim: state == .queued
@@ -99,6 +115,9 @@ struct JobHistory: Sendable {
         case .cancel: !events.contains(.cancel)
         case .deadline: !runs.isEmpty && !events.contains(.deadline)
         case .pause: true
+        case .record, .start: state == .running && !events.contains(event)
+        case .wait: state == .running && isRepeatable && !events.contains(.wait)
+        case .signal: [.queued, .running, .scheduled].contains(state) && isRepeatable && !events.contains(.signal)
         }
     }
 
@@ -106,13 +125,21 @@ struct JobHistory: Sendable {
         var next = self
         next.events.append(event)
         next.apply(event)
-        if next.state == .queued, next.events.contains(.cancel) { next.end(.cancelled, "cancelled") }
+        if [.queued, .scheduled].contains(next.state), next.events.contains(.cancel) {
+            next.end(.cancelled, "cancelled")
+        }
         return next
     }
 
     private mutating func apply(_ event: Event) {
         switch event {
-        case .claim where isPaused, .cancel, .deadline, .pause: break
+        case .claim where isPaused, .cancel, .deadline, .pause, .record, .start: break
+        case .signal: if state == .scheduled { state = .queued }
+        case .wait where events.contains(.signal): break
+        case .snooze where hasStarted, .fail where hasStarted, .wait where hasStarted:
+            end(.indeterminate, "step.indeterminate")
+        case .wait where events.contains(.cancel): end(.cancelled, "cancelled")
+        case .wait: (state, attempt, crashes) = (.scheduled, attempt - 1, 0)
         case .claim where events.contains(.deadline): end(.discarded, "deadline")
         case .claim:
             (state, attempt) = (.running, attempt + 1)
@@ -122,6 +149,7 @@ struct JobHistory: Sendable {
         case .fail: end(attempt < Self.attemptsMax ? .queued : .discarded, "busy")
         case .die, .restart:
             crashes += 1
+            if hasStarted { return end(.indeterminate, "step.indeterminate") }
             if !isRepeatable { return end(.indeterminate, "worker-lost") }
             if crashes == 3 { return end(.discarded, "poison") }
             attempt -= 1

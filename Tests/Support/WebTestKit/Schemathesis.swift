@@ -18,7 +18,7 @@ package enum Schemathesis {
 
     /// - Parameter operations: how many operations have one of the tags.
     package static func check(tags: [String], operations: Int) async throws {
-        let isPull = tags == ["workers"]
+        let isPull = tags.contains("workers")
         let python = try await Self.python()
         let directory = temporaryDirectory("schemathesis")
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)

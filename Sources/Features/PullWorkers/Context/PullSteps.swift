@@ -89,9 +89,10 @@ extension ContextAPI {
             throw refused(error.description)
         }
         let type = document.job.type
-        // The caller gets the result. A user's keys reach only that user's jobs.
+        // The caller gets the result. A user's keys reach only that user's jobs, and the ledger refuses the job's own key.
         let isOwn = type.subsystem == claim.identity.subsystem && !isBuiltIn(type.subsystem)
-        if !isOwn || (hasKey && caller.user == nil) { try caller.require(Grant("read", type.name)) }
+        let mayBeForeign = hasKey && caller.user == nil && document.job.identity != claim.identity
+        if !isOwn || mayBeForeign { try caller.require(Grant("read", type.name)) }
         try web.unfinished.requireRoom(for: caller)
         if let reason = try await retryingOnce({ try await web.enqueuer.refusals(of: [document]) })[0] {
             throw refused(reason)

@@ -42,15 +42,16 @@ package struct PulledAttempt: Sendable {
 
     /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
     fileprivate func completion(_ outcome: Outcome, by owner: WorkerEpoch, retryAgeMax: Duration) -> Completion {
-        var outcome = isWaiting ? outcome.afterOpenWait : outcome
+        var (outcome, interruption) = (outcome, cancelReason.map(Interruption.cancelled))
         if mayHaveRun, case .handedBack = outcome {
             let why =
                 "it was released after a failover or a restore, and may have been completed before; decide with: gaia job resolve"
-            outcome = .failed(JobFailure(.unsafe, code: "worker-lost", message: why))
-        } else if let cancelReason {
-            outcome = outcome.after(.cancelled(cancelReason), timeout: .zero)
+            (outcome, interruption) = (.failed(JobFailure(.unsafe, code: "worker-lost", message: why)), nil)
         }
-        if let startedStep { outcome = .failed(.indeterminate(step: startedStep)) }
+        let reason = if case .failed(let failure) = outcome { failure.message } else { "its attempt has ended" }
+        outcome = outcome.after(
+            interruption, timeout: .zero, suspension: isWaiting ? .suspended : nil,
+            unfinished: startedStep.map { .indeterminate(step: $0, reason: reason) })
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
             outcome, attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,

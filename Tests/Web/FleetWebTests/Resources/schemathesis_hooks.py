@@ -73,6 +73,9 @@ def filter_failure(context, failure, case, response):
     # The name and the key of a signal count bytes.
     if case.path.endswith("/signals") and response.status_code == 422 and "200 bytes" in response.text:
         return False
+    # The name of a step counts bytes, and the child of a call has the rules of any job.
+    if response.status_code == 422 and "step.invalid" in response.text:
+        return False
     # The types of a registration must fit its subsystems.
     if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
         return False
