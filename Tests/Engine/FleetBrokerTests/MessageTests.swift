@@ -11,7 +11,7 @@ private let full = Job(
     correlationID: "c-1",
     subject: "class 4b", traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
     deadline: .milliseconds(1_500),
-    attemptsMax: 3, producer: "shop")
+    attemptsMax: 3, run: "night/7", producer: "shop")
 
 /// Why a message is rejected. Nil if it is a valid job.
 private func rejection(
@@ -89,6 +89,7 @@ struct JobMessageTests {
             ))
         #expect(
             message.properties.headers == [
+                "x-gaia-run": .string("night/7"),
                 "x-gaia-deadline-ms": .int(1_500), "x-gaia-max-attempts": .int(3),
                 "x-gaia-subject": .string("class 4b"),
                 "traceparent": .string("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),

@@ -165,6 +165,19 @@ struct EnqueueRequestTests {
 
 @Suite("Schedule documents")
 struct CronRequestTests {
+    @Test("A job joins a run unless it has one, and a schedule cannot have one")
+    func runs() throws {
+        func job(_ more: String) throws -> JobDocument {
+            try JobDocument(Array(#"{"type":"api.request.v1","key":"k","payload":{}\#(more)}"#.utf8))
+        }
+        #expect(try JobDocument(Array(job("").joining("r").line.utf8)).job.run == "r")
+        #expect(try job(#","run":"own""#).joining("r").job.run == "own")
+        #expect(throws: InvalidJobDocument.self) { try job(#","run":"""#) }
+        #expect(throws: InvalidJobDocument.self) { try read(#"{"every":"@daily"}"#, #","run":"r""#) }
+        let schedule = try read(#"{"every":"@daily"}"#)
+        #expect(throws: InvalidJobDocument.self) { try schedule.joining("r") }
+    }
+
     private func read(_ cron: String, _ more: String = "", key: String = "s") throws(InvalidJobDocument) -> JobDocument
     {
         try JobDocument(

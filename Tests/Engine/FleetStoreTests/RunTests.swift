@@ -1,0 +1,285 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+extension Ledger {
+    fileprivate func texts(_ sql: String) async throws -> [String] {
+        try await pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
+    }
+
+    /// Enqueues a job of the run `r` by SQL.
+    fileprivate func add(_ key: String, after: String = "[]", _ more: String = "") async throws {
+        try await pool.script("select gaia.enqueue_after('\(after)', 'test.do.v1', '{}', '\(key)', run => 'r'\(more))")
+    }
+
+    fileprivate func states() async throws -> [String: String] {
+        let jobs = try await store.run(named: "r")?.jobs ?? []
+        return Dictionary(uniqueKeysWithValues: jobs.map { ($0.identity.key, $0.state) })
+    }
+
+    fileprivate func summary(countedMax: Int = 10_000) async throws -> RunSummary {
+        try #require(try await store.run(named: "r", countedMax: countedMax)).summary
+    }
+
+    fileprivate func start(_ key: String, by owner: WorkerEpoch, isRepeatable: Bool = true) async throws -> Ownership {
+        try #require(try await claim(delivery(key, isRepeatable: isRepeatable), by: owner).ownership)
+    }
+
+    fileprivate func followWakes(term: Int64) async throws {
+        while try await store.followWakes(atMost: 100, term: term).followed > 0 {}
+    }
+}
+
+private func delivery(_ key: String, run: String? = "r", isRepeatable: Bool = true) -> ClaimRequest {
+    let job = Job(type: "test.do.v1", key: key, payload: Array("{}".utf8), run: run)
+    return ClaimRequest(job: job, payload: "{}", attemptsMax: 5, isRepeatable: isRepeatable)
+}
+
+@Suite("Runs in the ledger", .timeLimit(.minutes(30)))
+struct RunTests {
+    private static let broken = JobFailure(.permanent, code: "broken", message: "it broke")
+    private static let stopped = JobFailure(.permanent, code: "cancelled", message: "stop")
+
+    @Test("Each statement that stores a job keeps its run, and messages from the ledger have it")
+    func carried() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let owner = try await ledger.worker()
+            #expect(try await ledger.start("claimed", by: owner).run == "r")
+            _ = try await ledger.store.hold([delivery("held")])
+            _ = try await ledger.store.store([delivery("stored")], by: owner)
+            _ = try await ledger.store.schedule([
+                ScheduleRequest(job: delivery("scheduled").job, payload: "{}", delay: .zero)
+            ])
+            try await ledger.add("sql")
+            #expect(try await ledger.states().keys.sorted() == ["claimed", "held", "scheduled", "sql", "stored"])
+            #expect(try await ledger.store.due(atMost: 10).map(\.job.run) == ["r", "r"])
+            let pick = Pick(subsystem: "test", types: nil, owner: owner, id: "p", wanted: 1)
+            #expect(try await ledger.store.pick(pick).jobs.map(\.job.run) == ["r"])
+            #expect(try await ledger.record("sql").run == "r")
+        }
+    }
+
+    @Test(
+        "SQL refuses a name that is empty, too long or not printable", arguments: ["''", "repeat('ä', 101)", "chr(10)"])
+    func names(name: String) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for call in ["enqueue('test.do.v1', '{}', 'k', run => \(name))", "cancel_run(\(name))", "retry_run(\(name))"] {
+                let error = await #expect(throws: PostgresError.self) { try await ledger.pool.script("select gaia.\(call)") }
+                #expect(String(describing: error).contains("the name of a run"))
+            }
+        }
+    }
+
+    @Test("A repeat that names a cancelled run neither moves the job nor cancels it")
+    func repeats() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let owner = try await ledger.worker()
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .handBack)
+            _ = try await ledger.store.cancelRun("other", reason: "stop")
+            #expect(try await ledger.claim(delivery("a", run: "other"), by: owner).ownership?.run == "r")
+        }
+    }
+
+    @Test("Children inherit the run and the role of a clean-up job, unless they name another run")
+    func inheritance() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let token = try await ledger.start("a", by: ledger.worker()).token
+            try await ledger.pool.script(
+                """
+                update gaia.job set is_cleanup = true;
+                select gaia.fan_out('test', 'a', \(token), null, '[{"type": "test.do.v1", "key": "b", "payload": {}},
+                    {"type": "test.do.v1", "key": "c", "payload": {}, "run": "own"}]', '[]', null, null, false)
+                """)
+            let jobs = try await ledger.texts("select key || ' ' || run || ' ' || is_cleanup from gaia.job order by key")
+            #expect(jobs == ["a r true", "b r true", "c own false"])
+            #expect(try await ledger.store.run(named: "r")?.jobs.map(\.parent) == [nil, Ledger.identity("a")])
+        }
+    }
+
+    @Test("A job of a schedule starts a run that is named like its key")
+    func cron() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script(
+                """
+                insert into gaia.cron (name, expression, zone, type, payload, next_at)
+                values ('night', '@daily', 'UTC', 'test.do.v1', '{}', now())
+                """)
+            _ = try await ledger.store.runSchedule("night", id: "1")
+            #expect(try await ledger.store.runs(prefix: "cron/night/").runs.map(\.name) == ["cron/night/run-1"])
+        }
+    }
+
+    @Test("Cancel reaches stored, running, arriving and later jobs, and spares clean-up jobs unless it includes them")
+    func cancel() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            let running = try await ledger.start("running", by: owner)
+            try await ledger.add("delayed", ", delay => '1 day'")
+            try await ledger.add("waiting", after: #"["test/running"]"#)
+            try await ledger.add("tidy", after: #"[{"job": "test/absent", "always": true}]"#)
+            let answer = try await ledger.store.cancelRun("r", reason: "stop")
+            #expect([answer.cancelled, answer.requested, answer.spared] == [2, 1, 1])
+            #expect(answer.isKnown && answer.isComplete)
+            #expect(try await ledger.store.cancelledJobs(owner).map(\.reason) == ["stop"])
+            #expect(try await ledger.summary().state == .cancelling)
+
+            #expect(try await ledger.claim(delivery("arrives"), by: owner).word == "ended as cancelled")
+            try await ledger.add("later", ", delay => '1 day'")
+            _ = try await ledger.store.hold([delivery("held")])
+            _ = try await ledger.store.store([delivery("stored")], by: owner)
+            _ = try await ledger.complete("running", running, .cancel(Self.stopped))
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.summary().counts == ["cancelled": 7, "waiting": 1])
+
+            #expect(try await ledger.store.cancelRun("r", reason: "again", includesCleanup: true).cancelled == 1)
+            #expect(try await ledger.summary().state == .cancelled)
+            #expect(try await ledger.store.run(named: "r")?.jobs.allSatisfy { $0.errorMessage == "stop" } == true)
+        }
+    }
+
+    @Test("The leader cancels a large run in batches, and finds jobs that an open transaction has locked or added")
+    func sweep() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let term = try await ledger.store.beginTerm(name: "d")
+            try await ledger.pool.script(
+                "select gaia.enqueue('test.do.v1', '{}', 'k' || n, '1 day', run => 'r') from generate_series(1, 1100) n")
+            try await ledger.pool.withConnection { application in
+                try await application.script(
+                    """
+                    begin;
+                    select from gaia.job where key = 'k1' for update;
+                    select gaia.enqueue('test.do.v1', '{}', 'open', '1 day', run => 'r')
+                    """)
+                let answer = try await ledger.store.cancelRun("r", reason: "stop")
+                #expect(answer.cancelled == 999 && !answer.isComplete)
+                #expect(try await !ledger.store.sweepCancelledRun(term: term - 1))
+                #expect(try await ledger.store.sweepCancelledRun(term: term))
+                try await application.script("commit")
+            }
+            #expect(try await ledger.summary().counts == ["cancelled": 1_099, "scheduled": 2])
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.record("k1").state == .cancelled)
+            try await ledger.pool.script("update gaia.run_cancellation set sweep_at = now()")
+            for _ in 0..<2 { try await ledger.store.sweepCancelledRun(term: term) }
+            #expect(try await ledger.summary().counts == ["cancelled": 1_101])
+        }
+    }
+
+    @Test("A request to cancel a run is kept for a week, and as long as the run has jobs")
+    func retention() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add("a")
+            for name in ["r", "old", "recent"] {
+                #expect(try await ledger.store.cancelRun(name, reason: "stop").isKnown == (name == "r"))
+            }
+            try await ledger.pool.script(
+                "update gaia.run_cancellation set requested_at = now() - interval '8 days' where run <> 'recent'")
+            _ = try await ledger.store.retainRest(Retention(), term: ledger.store.beginTerm(name: "d"))
+            #expect(try await ledger.texts("select run from gaia.run_cancellation order by run") == ["r", "recent"])
+        }
+    }
+
+    @Test("An erasure removes the name of a run, which stays cancelled")
+    func erasure() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for key in ["a", "b"] { try await ledger.add(key, ", subject => 'ada'") }
+            _ = try await ledger.store.cancelRun("r", reason: "ada left")
+            try await ledger.pool.script(
+                "insert into gaia.erased_person values (gaia.person_hash('ada')); select gaia.erase_jobs('ada', 10)")
+            #expect(try await ledger.store.runs().runs.isEmpty)
+            #expect(try await ledger.texts("select concat(run, reason) from gaia.run_cancellation") == ["(erased)"])
+            #expect(try await ledger.claim(delivery("c"), by: ledger.worker()).word == "ended as cancelled")
+        }
+    }
+
+    @Test("Retry restores delays, dependencies and the order of a group, and leaves out what must not run again")
+    func retry() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let owner = try await ledger.worker()
+            try await ledger.store.setMode(.fair, of: "test")
+            _ = try await ledger.complete("failed", ledger.start("failed", by: owner), .discard(Self.broken))
+            _ = try await ledger.complete("unsafe", ledger.start("unsafe", by: owner), .markIndeterminate(Self.broken))
+            let once = try await ledger.start("once", by: owner, isRepeatable: false)
+            try await ledger.add("delayed", ", delay => '1 day'")
+            try await ledger.add("waiting", after: #"["test/failed"]"#)
+            try await ledger.pool.script(
+                "select gaia.enqueue('test.do.v1', '{}', k, group_name => 'g', run => 'r') from unnest(array['z', 'a', 'm']) k"
+            )
+            _ = try await ledger.store.cancelRun("r", reason: "stop")
+            let early = try await ledger.store.retryRun("r")
+            #expect(early.outcome == .busy && early.busyJob == Ledger.identity("once"))
+            _ = try await ledger.complete("once", once, .cancel(Self.stopped))
+
+            let answer = try await ledger.store.retryRun("r")
+            #expect([answer.retried, answer.indeterminate, answer.leftOut] == [6, 1, 1] && answer.wasCancelled)
+            #expect(try await ledger.store.due(atMost: 10).map(\.job.key) == ["failed", "z", "a", "m"])
+            let states = try await ledger.states()
+            #expect(["delayed", "waiting", "once"].map { states[$0] } == ["scheduled", "waiting", "cancelled"])
+            #expect(try await ledger.start("failed", by: owner).attempt == 1)
+            #expect(try await ledger.claim(delivery("new"), by: owner).word == "claimed")
+            #expect(try await ledger.store.retryRun("r").retried == 0)
+            #expect(try await ledger.store.retryRun("none").outcome == .unknown)
+        }
+    }
+
+    @Test("After a retry, a clean-up job that has not started waits again, and a job that was not needed stays so")
+    func cleanup() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            let (a, b) = (try await ledger.start("a", by: owner), try await ledger.start("b", by: owner))
+            try await ledger.add("tidy", after: #"[{"job": "test/a", "always": true}]"#)
+            try await ledger.add("alert", after: #"[{"job": "test/b", "on_failure": true}]"#)
+            _ = try await ledger.complete("a", a, .discard(Self.broken))
+            _ = try await ledger.complete("b", b, .succeed(output: "null"))
+            try await ledger.followWakes(term: term)
+            let before = ["a": "discarded", "b": "succeeded", "tidy": "scheduled", "alert": "skipped"]
+            #expect(try await ledger.states() == before)
+            #expect(try await ledger.store.run(named: "r")?.failures.map(\.errorCode) == ["broken"])
+
+            #expect(try await ledger.store.retryRun("r").retried == 1)
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.states() == ["a": "queued", "b": "succeeded", "tidy": "waiting", "alert": "skipped"])
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.states()["tidy"] == "scheduled")
+        }
+    }
+
+    @Test("Runs and their jobs are paged, and a count that is cut does not say that a run has succeeded")
+    func list() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            // The run r began first, and its later jobs hide the others.
+            try await ledger.pool.script(
+                """
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, created_at, run)
+                select 'test', 'k' || n, 'test.do.v1', 'succeeded', 1, '{}', sha256('{}'), now(), now() + n * interval '1 ms',
+                    case when n between 2 and 6 then 'n/' || n else 'r' end
+                from generate_series(1, 2500) n
+                """)
+            func names(_ order: RunList.Order, prefix: String = "") async throws -> [String] {
+                var (names, cursor): ([String], String?) = ([], nil)
+                repeat {
+                    let page = try await ledger.store.runs(prefix: prefix, order: order, after: cursor, atMost: 2)
+                    (names, cursor) = (names + page.runs.map(\.name), page.next)
+                } while cursor != nil
+                return names
+            }
+            #expect(try await names(.newest) == ["n/6", "n/5", "n/4", "n/3", "n/2", "r"])
+            #expect(try await names(.name, prefix: "n/") == ["n/2", "n/3", "n/4", "n/5", "n/6"])
+            #expect(try await names(.newest, prefix: "r") == ["r"])
+            #expect(try await ledger.summary().state == .succeeded)
+            let cut = try await ledger.summary(countedMax: 100)
+            #expect(cut.isCut && cut.jobs == 100 && cut.state == .unknown && cut.finishedAt == nil)
+
+            let first = try #require(try await ledger.store.run(named: "r", jobsMax: 2))
+            let second = try #require(try await ledger.store.run(named: "r", after: first.next, jobsMax: 2))
+            #expect((first.jobs + second.jobs).map(\.identity.key) == ["k1", "k7", "k8", "k9"])
+            let search = JobSearch(key: "k2500", run: "r")
+            let found = try await ledger.store.search(search, after: nil, within: .seconds(600))
+            #expect(found.jobs.map(\.identity.key) == ["k2500"] && found.next == nil)
+            await #expect(throws: InvalidRunCursor.self) { try await ledger.store.runs(after: "x") }
+        }
+    }
+}
