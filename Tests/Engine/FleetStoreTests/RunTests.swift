@@ -65,8 +65,12 @@ struct RunTests {
         "SQL refuses a name that is empty, too long or not printable", arguments: ["''", "repeat('ä', 101)", "chr(10)"])
     func names(name: String) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
-            for call in ["enqueue('test.do.v1', '{}', 'k', run => \(name))", "cancel_run(\(name))", "retry_run(\(name))"] {
-                let error = await #expect(throws: PostgresError.self) { try await ledger.pool.script("select gaia.\(call)") }
+            for call in [
+                "enqueue('test.do.v1', '{}', 'k', run => \(name))", "cancel_run(\(name))", "retry_run(\(name))",
+            ] {
+                let error = await #expect(throws: PostgresError.self) {
+                    try await ledger.pool.script("select gaia.\(call)")
+                }
                 #expect(String(describing: error).contains("the name of a run"))
             }
         }
@@ -92,7 +96,8 @@ struct RunTests {
                 select gaia.fan_out('test', 'a', \(token), null, '[{"type": "test.do.v1", "key": "b", "payload": {}},
                     {"type": "test.do.v1", "key": "c", "payload": {}, "run": "own"}]', '[]', null, null, false)
                 """)
-            let jobs = try await ledger.texts("select key || ' ' || run || ' ' || is_cleanup from gaia.job order by key")
+            let jobs = try await ledger.texts(
+                "select key || ' ' || run || ' ' || is_cleanup from gaia.job order by key")
             #expect(jobs == ["a r true", "b r true", "c own false"])
             #expect(try await ledger.store.run(named: "r")?.jobs.map(\.parent) == [nil, Ledger.identity("a")])
         }
@@ -144,7 +149,8 @@ struct RunTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.pool.script(
-                "select gaia.enqueue('test.do.v1', '{}', 'k' || n, '1 day', run => 'r') from generate_series(1, 1100) n")
+                "select gaia.enqueue('test.do.v1', '{}', 'k' || n, '1 day', run => 'r') from generate_series(1, 1100) n"
+            )
             try await ledger.pool.withConnection { application in
                 try await application.script(
                     """
@@ -240,7 +246,8 @@ struct RunTests {
 
             #expect(try await ledger.store.retryRun("r").retried == 1)
             try await ledger.followWakes(term: term)
-            #expect(try await ledger.states() == ["a": "queued", "b": "succeeded", "tidy": "waiting", "alert": "skipped"])
+            #expect(
+                try await ledger.states() == ["a": "queued", "b": "succeeded", "tidy": "waiting", "alert": "skipped"])
             _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
             try await ledger.followWakes(term: term)
             #expect(try await ledger.states()["tidy"] == "scheduled")

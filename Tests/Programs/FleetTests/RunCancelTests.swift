@@ -28,7 +28,9 @@ struct RunCancelTests {
     }
 
     private func awaitCounts(_ counts: [String: Int], in fleet: TestFleet) async throws {
-        try await eventually("the run has \(counts)") { try await fleet.store.run(named: "r")?.summary.counts == counts }
+        try await eventually("the run has \(counts)") {
+            try await fleet.store.run(named: "r")?.summary.counts == counts
+        }
     }
 
     @Test(
