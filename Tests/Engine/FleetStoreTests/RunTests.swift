@@ -166,7 +166,7 @@ struct RunTests {
             }
             #expect(try await ledger.summary().counts == ["cancelled": 1_099, "scheduled": 2])
             try await ledger.followWakes(term: term)
-            #expect(try await ledger.record("k1").state == .cancelled)
+            #expect(try await ledger.record("k1").state == "cancelled")
             try await ledger.pool.script("update gaia.run_cancellation set sweep_at = now()")
             for _ in 0..<2 { try await ledger.store.sweepCancelledRun(term: term) }
             #expect(try await ledger.summary().counts == ["cancelled": 1_101])

@@ -141,13 +141,13 @@ begin
     perform pg_notify('gaia_control', '');
 end $$;
 
--- Lets a locked job wait again for the upstream jobs that it has not seen end, or that run again. Returns false if there are none.
+-- Lets a locked job wait again for the upstream jobs that it has not seen end, or that may run again. Returns false if there are none.
 create or replace function gaia.wait_again(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
-    update gaia.dependency d set state = 'waiting', since = now()
+    update gaia.dependency d set state = 'waiting', progress = 'busy', since = now()
     where subsystem = the_subsystem and key = the_key and not is_call
-      and (state <> 'met' or gaia.is_unfinished(d.upstream_subsystem, d.upstream_key));
+      and (state <> 'met' or always and progress <> 'done' or gaia.is_unfinished(d.upstream_subsystem, d.upstream_key));
     if not found then
         return false;
     end if;
@@ -156,7 +156,6 @@ begin
         due_at = case when not_before < now() + interval '50 years' then not_before else due_at end
     where subsystem = the_subsystem and key = the_key;
     delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
-    perform gaia.wake_later(the_subsystem, the_key);
     return true;
 end $$;
 
