@@ -166,7 +166,7 @@ package final class LeadershipRecord: Sendable {
     static func gauges(_ fleet: FleetState) -> [(name: String, help: String, value: Double)] {
         [
             (
-                "scheduled_jobs", "Scheduled jobs: delayed jobs, retries, and jobs to publish again.",
+                "scheduled_jobs", "Delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.",
                 Double(fleet.scheduledJobs)
             ),
             ("overdue_jobs", "Scheduled jobs that are due.", Double(fleet.overdue)),

@@ -98,17 +98,18 @@ extension FleetStore {
     ///
     /// - Parameters:
     ///   - jobs: each with its new payload as the text of `RawJSON`, or nil to keep the old one.
+    ///   - step: this step and all later ones run again. If a job does not have it, nothing is replayed.
     ///   - token: the fencing token that the operator saw. A job that has run since counts as unknown.
     /// - Returns: an answer for each, in order.
-    package func replay(_ jobs: [(identity: JobIdentity, payload: String?)], token: Int64? = nil) async throws
-        -> [ReplayAnswer]
+    package func replay(_ jobs: [(identity: JobIdentity, payload: String?)], from step: String? = nil, token: Int64? = nil)
+        async throws -> [ReplayAnswer]
     {
         if jobs.isEmpty { return [] }
         let rows = try await pool.execute(
             SQL.replay,
             [
                 .textArray(jobs.map { $0.identity.subsystem }), .textArray(jobs.map { $0.identity.key }),
-                .textArray(jobs.map(\.payload)), token.map { .int64($0) } ?? .null,
+                .textArray(jobs.map(\.payload)), token.map { .int64($0) } ?? .null, step.map { .text($0) } ?? .null,
             ])
         var answers: [JobIdentity: ReplayAnswer] = [:]
         for row in rows {

@@ -25,6 +25,8 @@ package struct JobDiagnostics: Sendable {
     package let wait: Duration?
     /// Whether it waits for other jobs.
     package let waitsForJobs: Bool
+    /// `sleeping`, `awaiting-signal` or `awaiting-call` if it waits in a step.
+    package let stepWait: String?
     package let deadlineAt: String?
     package let isLate: Bool
     package let crashes: Int
@@ -85,7 +87,7 @@ extension FleetStore {
             finishedAt: try time("finished_at"), notBefore: try time("not_before"),
             wait: try row.get("wait_ms", as: Int64?.self).map { .milliseconds($0) },
             waitsForJobs: try row.get("waits_for_jobs", as: Bool?.self) ?? false,
-            deadlineAt: try time("deadline_at"), isLate: try row.get("is_late", as: Bool?.self) ?? false,
+            stepWait: try text("step_wait"), deadlineAt: try time("deadline_at"), isLate: try row.get("is_late", as: Bool?.self) ?? false,
             crashes: Int(try row.get("crashes", as: Int16.self)), isUrgent: try row.get("urgent"),
             isRepeatable: try row.get("repeatable"), messageSeenAt: try time("message_seen_at"),
             isMessageLost: try row.get("is_lost", as: Bool?.self) ?? false, owner: owner,

@@ -2,7 +2,7 @@ import PostgresClient
 
 /// The state of the fleet, for its metrics.
 package struct FleetState: Sendable, Equatable {
-    /// Rows of `gaia.scheduled_job`: delayed jobs, retries, and jobs to publish again.
+    /// Rows of `gaia.scheduled_job`: delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.
     package let scheduledJobs: Int
     /// How many of them are due, for how long the oldest has been due, and how many are held because their type is paused.
     package let overdue: Int

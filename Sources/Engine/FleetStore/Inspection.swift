@@ -37,8 +37,9 @@ package struct JobRecord: Sendable {
     package let replacedBy: String?
     package let run: String?
     package let traceparent: String?
-    /// `waiting` or `blocked` if the job waits for other jobs. Its state is then `scheduled`.
+    /// One of ``JobSearch/waits`` if the job waits for other jobs or in a step. Its state is then `scheduled`.
     package let wait: String?
+    package var summary = StepSummary()
 }
 
 /// A worker, for `gaia status`.
@@ -98,7 +99,7 @@ extension FleetStore {
         func time(_ row: PostgresRow, _ column: String) throws -> String? {
             try row.get(column, as: PostgresTimestamp?.self)?.iso8601
         }
-        return try rows.map { row in
+        var records = try rows.map { row in
             let worker = try row.get("worker", as: Int64?.self)
             let workerName = try row.get("worker_name", as: String?.self)
             return JobRecord(
@@ -119,6 +120,10 @@ extension FleetStore {
                 replacedBy: try row.get("replaced_by"), run: try row.get("run"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"))
         }
+        for (index, row) in rows.enumerated() where try row.get("has_steps_or_signals", as: Bool.self) {
+            records[index].summary = try await stepSummary(of: records[index].identity)
+        }
+        return records
     }
 
     /// Jobs by subsystem and state.

@@ -38,9 +38,10 @@ extension FleetStore {
         return answer
     }
 
+    /// - Parameter step: the step that the decision is about, or nil for the whole job.
     /// - Returns: nil if the job was resolved. Otherwise its state, which was not indeterminate, or "unknown" if there is no such
     ///   job.
-    package func resolve(_ identity: JobIdentity, as resolution: Resolution, reason: String, token: Int64? = nil)
+    package func resolve(_ identity: JobIdentity, as resolution: Resolution, reason: String, step: String? = nil, token: Int64? = nil)
         async throws -> String?
     {
         let (word, output): (String, String?) =
@@ -53,13 +54,13 @@ extension FleetStore {
             SQL.resolve,
             [
                 .text(identity.subsystem), .text(identity.key), .text(word), output.map { .text($0) } ?? .null,
-                .text(reason), token.map { .int64($0) } ?? .null,
+                .text(reason), token.map { .int64($0) } ?? .null, step.map { .text($0) } ?? .null,
             ]
         ).only().get(0)
         return answer == "resolved" ? nil : answer
     }
 
-    /// Makes a delayed job or a retry due now.
+    /// Makes a delayed job, a retry or a job that sleeps due now. One that waits only for signals or calls is an error.
     ///
     /// - Returns: false if the job does not wait for a time.
     package func runNow(_ identity: JobIdentity) async throws -> Bool {

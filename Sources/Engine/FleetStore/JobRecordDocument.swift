@@ -43,6 +43,14 @@ extension JobRecord {
         }
         add("replaced_by", replacedBy)
         add("run", run)
+        if summary.stepCount > 0 {
+            json.member("step_count", summary.stepCount)
+            json.member("steps", json: "[\(summary.steps.map(\.document).joined(separator: ","))]")
+        }
+        if summary.signalCount > 0 {
+            json.member("signal_count", summary.signalCount)
+            json.member("signals", json: "[\(summary.signals.map(\.document).joined(separator: ","))]")
+        }
         json.endObject()
         return json.bytes
     }

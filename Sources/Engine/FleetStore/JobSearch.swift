@@ -20,7 +20,7 @@ package struct JobSearch: Sendable {
     package struct Match: Sendable {
         package let identity: JobIdentity
         package let type: String
-        /// A ``JobState``; `waiting` or `blocked` for a job that waits for other jobs.
+        /// A ``JobState``; or one of ``JobSearch/waits``.
         package let state: String
         package let attempt: Int
         package let subject: String?
@@ -35,6 +35,8 @@ package struct JobSearch: Sendable {
         package var share: Double?
     }
 
+    /// What a scheduled job can wait for besides its time: other jobs, or a step.
+    package static let waits = ["waiting", "blocked", "sleeping", "awaiting-signal", "awaiting-call"]
     /// The most jobs in an answer.
     package static let jobsMax = 50
     /// About five thousand jobs of average size.
@@ -43,26 +45,26 @@ package struct JobSearch: Sendable {
     /// The start of the key; a type or a subsystem; the whole subject; the whole name of a run. Empty for any.
     package let key, type, subject, run: String
     package let state: JobState?
-    /// Finds only blocked jobs, whatever ``state`` is.
-    package let isBlocked: Bool
+    /// Finds only jobs with this one of ``waits``, whatever ``state`` is.
+    package let wait: String?
 
     package init(
-        key: String = "", type: String = "", subject: String = "", run: String = "", state: JobState? = nil, isBlocked: Bool = false
+        key: String = "", type: String = "", subject: String = "", run: String = "", state: JobState? = nil, wait: String? = nil
     ) {
-        (self.key, self.type, self.subject, self.state, self.isBlocked) = (key, type, subject, state, isBlocked)
+        (self.key, self.type, self.subject, self.state, self.wait) = (key, type, subject, state, wait)
         self.run = run
     }
 
     package var source: Source {
         if !run.isEmpty { return .run }
         if !key.isEmpty { return .keys }
-        if isBlocked { return .blocked }
+        if let wait { return wait == "blocked" ? .blocked : .scheduled }
         return state == .discarded ? .discarded : state == .scheduled || state == .retrying ? .scheduled : .table
     }
 
     fileprivate var filters: [PostgresValue] {
         [
-            .text(type), .text(subject), .text(isBlocked ? "blocked" : state?.rawValue ?? ""),
+            .text(type), .text(subject), .text(wait ?? state?.rawValue ?? ""),
             .int64(Int64(Self.jobsMax)),
         ]
     }

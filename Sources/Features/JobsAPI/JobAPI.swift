@@ -59,7 +59,7 @@ package final class JobAPI: WebPart {
         return [jobs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
                 ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
-                ListFailures.self, SignalJob.self,
+                ListFailures.self, SignalJob.self, ListSteps.self, ResolveJob.self, RunJobNow.self,
                 ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,

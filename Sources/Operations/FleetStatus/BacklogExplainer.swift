@@ -82,6 +82,7 @@ extension JobExplainer {
     private func doing(_ job: JobDiagnostics, _ identity: JobIdentity) async throws -> String {
         if job.state.isFinal { return "has just ended" }
         if job.state == .running, let owner = job.owner, owner.isOwner { return "is running on \(owner.name)" }
+        if let wait = job.stepWait { return "waits in a step (\(wait)); see gaia job explain \(identity)" }
         if job.pause != nil { return "is paused" }
         if job.wait ?? .zero > .zero, let time = job.notBefore {
             return job.state == .retrying ? "retries at \(time)" : "runs at \(time)"

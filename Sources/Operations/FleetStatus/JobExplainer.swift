@@ -46,11 +46,12 @@ package struct JobExplainer: Sendable {
         (self.hidesMessages, self.queueStatus) = (hidesMessages, queueStatus)
     }
 
-    package func explain(_ record: JobRecord, _ job: JobDiagnostics) async throws -> JobExplanation {
+    /// - Parameter listsSteps: whether the timeline has the job's steps and signals.
+    package func explain(_ record: JobRecord, _ job: JobDiagnostics, listsSteps: Bool = true) async throws -> JobExplanation {
         let (cause, sentence) = try await verdict(record, job)
         return JobExplanation(
             job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job),
-            timeline: timeline(record, job))
+            timeline: timeline(record, job, steps: listsSteps ? events(of: record.summary) : []))
     }
 
     private func verdict(
@@ -71,6 +72,12 @@ package struct JobExplainer: Sendable {
                 "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again: "
                     + "gaia dead replay \(record.identity)"
             )
+        case .discarded where record.summary.stepCount > 0:
+            return (
+                "discarded",
+                "It failed after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). To go on after its "
+                    + "recorded steps: gaia job replay \(record.identity). To repeat some of them, add --from STEP"
+            )
         case .discarded:
             return (
                 "discarded",
@@ -79,6 +86,7 @@ package struct JobExplainer: Sendable {
             )
         case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
         case .indeterminate:
+            if let verdict = indeterminateStep(record) { return verdict }
             return (
                 "indeterminate",
                 "Its worker died while it ran, and it is not safe to retry: \(lastError(record)). "
@@ -143,6 +151,7 @@ package struct JobExplainer: Sendable {
     private func waiting(
         _ record: JobRecord, _ job: JobDiagnostics
     ) async throws -> Verdict {
+        if let verdict = try await stepWait(record, job) { return verdict }
         if let pause = job.pause {
             let reason = pause.reason.isEmpty ? "" : " (\(pause.reason))"
             let scope = pause.scope == Pauses.fleet ? "all" : pause.scope
@@ -272,7 +281,7 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    private func timeline(_ record: JobRecord, _ job: JobDiagnostics) -> [JobExplanation.Event] {
+    private func timeline(_ record: JobRecord, _ job: JobDiagnostics, steps: [JobExplanation.Event]) -> [JobExplanation.Event] {
         var events = [
             JobExplanation.Event(
                 at: record.createdAt, what: "created\(record.producer.map { " by \(shown($0))" } ?? "")")
@@ -295,13 +304,13 @@ package struct JobExplainer: Sendable {
         }
         if let at = job.finishedAt {
             events.append(JobExplanation.Event(at: at, what: job.state.rawValue))
-        } else if let at = job.notBefore, job.scheduledReason != "held" {
+        } else if let at = job.notBefore, job.scheduledReason != "held", job.stepWait == nil {
             events.append(JobExplanation.Event(at: at, what: "can run"))
         }
         if let at = job.deadlineAt, job.isLate || !job.state.isFinal {
             events.append(JobExplanation.Event(at: at, what: job.isLate ? "deadline passed" : "deadline"))
         }
-        return events.sorted { $0.at < $1.at }
+        return (events + steps).sorted { $0.at < $1.at }
     }
 
     package static func queueName(_ subsystem: String, _ isUrgent: Bool) -> String {

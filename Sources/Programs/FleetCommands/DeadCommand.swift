@@ -91,7 +91,7 @@ struct DeadCommand: AsyncParsableCommand {
             abstract: "Run failed jobs again, or publish dead-lettered messages again.",
             discussion: """
                 A group runs in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. A job keeps its \
-                key and its errors, and starts again at attempt 1. Jobs that have succeeded in the meantime are skipped. \
+                key, its errors and its steps, and starts again at attempt 1. Jobs that have succeeded in the meantime are skipped. \
                 --payload and --patch change the payload; the new payload must be valid for the job's type. \
                 Exit status 1 if a job failed again, 66 if there is no such group or key.
                 """)
@@ -108,6 +108,8 @@ struct DeadCommand: AsyncParsableCommand {
         var payload: String?
         @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
         var patch: String?
+        @Option(name: .long, help: "The first step to run again. Each job must have it.")
+        var from: String?
         @Flag(name: .long, help: "Accept a changed payload even if this program does not know the job's type.")
         var unchecked = false
 
@@ -123,9 +125,9 @@ struct DeadCommand: AsyncParsableCommand {
                 if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
                     return try await replay(change, through: remote, loaded)
                 }
-                try await DeadSession.use(loaded) { [target, canary, within] session in
+                try await DeadSession.use(loaded) { [target, canary, within, from] session in
                     try await session.replay(
-                        DeadTarget(target), canary: canary, within: within, change: change)
+                        DeadTarget(target), canary: canary, within: within, change: change, from: from)
                 }
             }
         }

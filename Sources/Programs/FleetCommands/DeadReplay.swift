@@ -59,7 +59,7 @@ struct PayloadChange {
 
 extension DeadSession {
     func replay(
-        _ target: DeadTarget, canary: Int, within limit: Duration, change: PayloadChange
+        _ target: DeadTarget, canary: Int, within limit: Duration, change: PayloadChange, from step: String?
     ) async throws {
         let begin = try await store.now()
         let first = try await jobs(target, before: begin, atMost: canary == 0 ? ReplayWaves.sizeMax : canary)
@@ -69,6 +69,7 @@ extension DeadSession {
                     .refused, "the payload of a message cannot be changed; publish a new job with gaia enqueue instead")
             }
             let messages = try await found(target)
+            guard step == nil else { throw ProcessFailure(.refused, "a message has no steps; remove --from") }
             let name = target.name(messages.compactMap(\.message.identity))
             return try await store.recordCommand(target.verb("replay"), on: name) {
                 try await publishAgain(messages, canary: canary, within: limit)
@@ -81,7 +82,7 @@ extension DeadSession {
         try await store.recordCommand(target.verb("replay"), on: target.name(first.map(\.identity))) {
             // A replayed job is no longer discarded, so the next query returns other jobs.
             while !wave.isEmpty {
-                let count = try await run(wave, change)
+                let count = try await run(wave, change, from: step)
                 if count == 0 { break }
                 if canary > 0 { try await awaitSuccess(of: wave.map(\.identity), isFirst: total == 0, within: limit) }
                 total += count
@@ -94,11 +95,12 @@ extension DeadSession {
     }
 
     /// - Returns: how many jobs were replayed.
-    private func run(_ jobs: [DiscardedJob], _ change: PayloadChange) async throws -> Int {
+    private func run(_ jobs: [DiscardedJob], _ change: PayloadChange, from step: String?) async throws -> Int {
         try settings.features.require(subsystems: jobs.map(\.identity.subsystem))
         let definitions = try await Features.ofProgram.definitions()
         let requests = try jobs.map { (identity: $0.identity, payload: try change.payload(of: $0, definitions)) }
-        return try await store.replay(requests).count { $0 == .replayed }
+        let answers = try await explainingRefusal(ofStep: step) { try await store.replay(requests, from: step) }
+        return answers.count { $0 == .replayed }
     }
 
     /// Waits until all have succeeded.
@@ -214,7 +216,7 @@ extension DeadCommand.Replay {
     /// Over HTTP, the dispatcher runs the waves of a group. Messages can be reached only through the broker.
     func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
         if case .jobs = DeadTarget(target) {
-            guard change.isNone, canary == 1, within == .seconds(60) else {
+            guard change.isNone, from == nil, canary == 1, within == .seconds(60) else {
                 throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
             }
             _ = try await loaded.perform(ReplayGroup(target))
@@ -229,7 +231,7 @@ extension DeadCommand.Replay {
                 "there is no failed job '\(target)'; to see all: gaia dead list. To replay messages, set GAIA_AMQP_URL and GAIA_DATABASE_URL"
             )
         }
-        _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch))
+        _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch, from: from))
         if canary > 0 {
             let state = try await remote.awaitEnd(of: job, until: .now + within)?["state"]?.string
             guard state == JobState.succeeded.rawValue else {

@@ -8,9 +8,9 @@ import FleetStore
 /// `gaia job`
 struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve or republish jobs.",
+        commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve, replay or republish jobs.",
         subcommands: [
-            List.self, Show.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Republish.self,
+            List.self, Show.self, Steps.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Replay.self, RunNow.self, Republish.self,
         ])
 
     /// `gaia job list`
@@ -29,7 +29,7 @@ struct JobCommand: AsyncParsableCommand {
         var subject: String?
         @Option(name: .customLong("run"), help: ArgumentHelp("The run of the jobs.", valueName: "run"))
         var runName: String?
-        @Option(name: .long, help: "A state, such as running or discarded; or blocked.")
+        @Option(name: .long, help: "A state, such as running or discarded; or waiting, blocked, sleeping, awaiting-signal or awaiting-call.")
         var state: String?
         @Option(name: .long, help: "The maximum number to list.")
         var limit = 50
@@ -194,68 +194,6 @@ extension JobCommand {
                     Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")
                 default: Terminal.print("\(identity) is cancelled")
                 }
-            }
-        }
-    }
-
-    /// `gaia job resolve`
-    struct Resolve: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(
-            abstract: "Resolve an indeterminate job: its worker died while it ran, and it is not safe to retry.",
-            discussion: """
-                First find out whether the job took effect. Then choose:
-                  --as succeeded   it did; --output sets the output of the job
-                  --as retry       it did not; run it again
-                  --as discarded   it did not; do not run it again
-                Exit status 66 if no job has this key, 65 if the job is not indeterminate.
-                """)
-
-        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded, retry }
-
-        @OptionGroup var settings: SettingsOptions
-        @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
-        var key: String
-        @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
-        var subsystem: String?
-        @Option(name: .customLong("as"), help: "succeeded, discarded or retry.")
-        var decision: Decision
-        @Option(name: .long, help: "The output of a job that succeeded, as JSON.")
-        var output: String?
-        @Option(name: .long, help: "How you found out; it is kept in the job's history.")
-        var reason = ""
-
-        func validate() throws {
-            if output != nil, decision != .succeeded { throw ValidationError("--output needs --as succeeded") }
-        }
-
-        func run() async throws {
-            try await report {
-                var json: String?
-                if let output {
-                    do { json = try RawJSON(output).text } catch {
-                        throw ProcessFailure(.usage, "--output: \(error)")
-                    }
-                }
-                let resolution: Resolution =
-                    switch decision {
-                    case .succeeded: .succeeded(output: json)
-                    case .discarded: .discarded
-                    case .retry: .retry
-                    }
-                let identity = try await settings.load().withMigratedStore("gaia job resolve") {
-                    [key, subsystem, reason] store in
-                    guard let identity = try await JobCommand.identity(key, subsystem, store) else {
-                        throw ProcessFailure(.notFound, "no job has the key '\(key)'")
-                    }
-                    return try await store.recordCommand("resolve", on: identity.description) {
-                        guard let state = try await store.resolve(identity, as: resolution, reason: reason) else {
-                            return identity
-                        }
-                        throw ProcessFailure(
-                            .refused, "\(identity) is \(state), not indeterminate; nothing was changed")
-                    }
-                }
-                Terminal.print("\(identity): \(decision.rawValue)")
             }
         }
     }

@@ -54,6 +54,14 @@ package struct JobView {
             "payload",
             members["payload"].map { Self.excerpt($0.text) } ?? "hidden; it needs the grant read:\(self["type"])")
         add("output", members["output"].map { Self.excerpt($0.text) })
+        lines += list("steps", count: "step_count", rest: "; see: gaia job steps \(identity)") {
+            Self.line(ofStep: $0, resultMax: 100)
+        }
+        lines += list("signals", count: "signal_count", rest: "") { signal in
+            let (name, key) = (signal["name"]?.plain ?? "", signal["key"]?.plain ?? "")
+            let payload = Self.value("payload", of: signal, max: 100)
+            return "\(signal["sent_at"]?.plain ?? "")  '\(name)' with the key '\(key)', not read\(payload)"
+        }
         if let errors = members["errors"]?.elements, !errors.isEmpty {
             lines.append("  errors")
             for error in errors {
@@ -66,6 +74,29 @@ package struct JobView {
             }
         }
         return lines.joined(separator: "\n")
+    }
+
+    private func list(_ name: String, count: String, rest: String, line: (RawJSON) -> PrintableText) -> [PrintableText] {
+        guard let elements = members[name]?.elements else { return [] }
+        let part = String(elements.count) == self[count] ? "" : " (\(elements.count) of \(self[count])\(rest))"
+        let title: PrintableText = "  \(name)\(part)"
+        return [title] + elements.map { element -> PrintableText in "    \(line(element))" }
+    }
+
+    /// - Parameter resultMax: the most characters of its result.
+    static func line(ofStep step: RawJSON, resultMax: Int) -> PrintableText {
+        func field(_ name: String) -> String { step[name]?.plain ?? "" }
+        let target = (step["child"] ?? step["signal"]).map { $0.plain == field("name") ? "" : " (\($0.plain))" } ?? ""
+        let end = step["finished_at"].map { " at \($0.plain)" } ?? step["until"].map { " until \($0.plain)" } ?? ""
+        let result = value("output", of: step, max: resultMax)
+        return "\(field("started_at"))  \(field("kind")) '\(field("name"))'\(target) \(field("state"))\(end)\(result)"
+    }
+
+    /// A member that can be cut short, after a colon.
+    private static func value(_ name: String, of object: RawJSON, max: Int) -> String {
+        guard let text = object[name]?.text ?? object["\(name)_start"]?.string else { return "" }
+        if object[name] != nil, text.count <= max { return ": \(text)" }
+        return ": \(text.prefix(max))… (\(object["\(name)_bytes"]?.text ?? String(text.utf8.count)) bytes)"
     }
 
     /// The first 400 characters; `--json` prints the whole text.

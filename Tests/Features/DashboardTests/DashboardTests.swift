@@ -57,6 +57,37 @@ struct DashboardTests {
         }
     }
 
+    @Test("An operator reads the steps of a job, and resolves, replays and wakes it in Chromium")
+    func steps() async throws {
+        try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
+            let store = web.fleet.store
+            let large = "\"\(String(repeating: "<", count: 200_000))\""
+            try await store.playAttempt("unsure", ["<img>": .result(large), "charge": .start], then: .unsure)
+            try await store.playAttempt("failed", ["a": .result("1"), "b": .result("2")], then: .broken)
+            try await store.playAttempt("asleep", ["cool-off": .sleep(.seconds(86_400))], then: .suspend)
+            let token = try await web.addToken("ada", "view", "operate", "read:*")
+            try await Visitor.use(web.url, token: token) { visitor in
+                try await visitor.open("/job?id=test/unsure", showing: "What happened in the step charge?")
+                let length = "(await (await fetch($('[aria-label=Steps] [href*=json]').href)).json()).output.length"
+                #expect(try await visitor.value(length) == "200000")
+                try await visitor.fill("decision", "succeeded")
+                try await visitor.fill("output", "[7]")
+                try await visitor.act("Resolve", "A step was resolved: succeeded")
+                try await visitor.sees("[7]", in: "[aria-label=Steps]")
+
+                try await visitor.open("/job?id=test/failed", showing: "Repeat steps")
+                try await visitor.fill("from", "b")
+                try await visitor.act("Replay from", "The job was replayed")
+                #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
+
+                try await visitor.open("/jobs?state=sleeping", showing: "asleep")
+                try await visitor.open("/job?id=test/asleep", showing: "It sleeps in 'cool-off' until")
+                try await visitor.act("Run now", "made due")
+                #expect(try await web.fleet.job("asleep")?.summary.steps.map(\.state) == ["succeeded"])
+            }
+        }
+    }
+
     private func overview(_ visitor: Visitor, _ fleet: TestFleet) async throws {
         #expect(try await visitor.value("location.hash + document.cookie") == "")
         try await visitor.sees("worker-2")

@@ -75,7 +75,7 @@ from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $
 -- $1 worker, $2 epoch, $3 request id
 select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
     j.backoff, j.urgent, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
-    greatest(0, date_part('epoch', now() - greatest(b.since, j.replayed_at)) * 1000)::int8 as age_ms, j.run
+    greatest(0, date_part('epoch', now() - greatest(b.since, j.replayed_at, j.due_at)) * 1000)::int8 as age_ms, j.run
 from gaia.backlog b
 cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j
 where b.worker = $1 and b.epoch = $2 and b.request = $3

@@ -149,7 +149,7 @@ select now();
 -- name: replay
 -- Runs discarded jobs again. Locks all jobs before it locks anything else that belongs to them. A job that was added meanwhile
 -- counts as unknown.
--- $1 subsystems, $2 keys, $3 new payloads or nulls, $4 only jobs with this fencing token, or null
+-- $1 subsystems, $2 keys, $3 new payloads or nulls, $4 only jobs with this fencing token, or null; $5 the first step or null
 with named as materialized (
     select * from unnest($1::text[], $2::text[], $3::text[]) as u (subsystem, key, payload) order by subsystem, key
 ), locked as materialized (
@@ -161,7 +161,7 @@ with named as materialized (
     for no key update of j
 )
 select n.subsystem, n.key,
-    case when l.key is null then 'unknown' else gaia.replay(n.subsystem, n.key, n.payload) end as answer
+    case when l.key is null then 'unknown' else gaia.replay(n.subsystem, n.key, n.payload, $5) end as answer
 from named n
 left join locked l on l.subsystem = n.subsystem and l.key = n.key
 where (select count(*) from locked) >= 0;

@@ -4,9 +4,10 @@
 -- All columns of one job. $1 subsystem or null for any, $2 key
 select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, j.worker, w.name as worker_name,
     j.payload, j.reply_to, j.correlation_id, j.subject, j.producer, j.created_at,
-    -- A job that waits for other jobs, or for the end of a pause, has no such time yet.
-    case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason = 'held')
-        then nullif(j.not_before, gaia.never()) end as not_before, j.deadline_at,
+    -- A job that waits for the end of a pause has no such time yet.
+    case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held')
+        then gaia.known_time(j.not_before, j.steps) end as not_before, j.deadline_at,
+    j.steps > 0 or exists (select from gaia.signal g where g.key = j.key and g.subsystem = j.subsystem offset 0) as has_steps_or_signals,
     j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
     j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
     j.run,
@@ -18,11 +19,50 @@ left join gaia.worker w on w.id = j.worker
 order by j.subsystem
 limit 20;
 
+-- name: stepSummary
+-- The steps of a job that need an operator or that it waits for, and the latest others. Of a long result it reads only the start.
+-- $1 subsystem, $2 key, $3 steps at most, $4 the bytes of a whole result at most
+select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
+    case when octet_length(output) <= $4::int8 then output else left(output, 200) end as value, octet_length(output) as bytes, total
+from (
+    select *, count(*) over () as total
+    from (
+        select *, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = $1 and key = $2)) is true as is_awaited
+        from gaia.step where key = $2 and subsystem = $1
+    ) s
+    order by state = 'started' desc, is_awaited desc, number desc
+    limit $3::int8
+) s
+order by number;
+
+-- name: stepPage
+-- Steps of a job with their whole results. `total` counts those of later pages too.
+-- $1 subsystem, $2 key, $3 the only name or null, $4 the number before the first, $5 steps at most, $6 the bytes after which it ends
+select number, name, kind, state, false as is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until,
+    finished_at, output as value, octet_length(output) as bytes, total
+from (
+    select *, count(*) over () as total,
+        sum(octet_length(output)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before
+    from gaia.step where key = $2 and subsystem = $1 and name = coalesce($3::text, name) and number > $4::int8
+) s
+where coalesce(bytes_before, 0) < $6::int8
+order by number
+limit $5::int8;
+
+-- name: unreadSignals
+-- $1 subsystem, $2 key, $3 signals at most, $4 the bytes of a whole payload at most
+select name, signal_key, sent_at, case when octet_length(payload) <= $4::int8 then payload else left(payload, 200) end as value,
+    octet_length(payload) as bytes, count(*) over () as total
+from gaia.signal where key = $2 and subsystem = $1 and read_by is null
+order by number
+limit $3::int8;
+
 -- name: explain
 -- What can explain the state of a job: its worker, schedule, locks, pauses and requests to cancel it.
 -- $1 subsystem, $2 key, $3 class of liveness locks
-select j.state, j.attempt, j.attempts_max, nullif(j.not_before, gaia.never()) as not_before, j.not_before <= now() as may_run,
-    (extract(epoch from nullif(j.not_before, gaia.never()) - now()) * 1000)::int8 as wait_ms,
+select j.state, j.attempt, j.attempts_max, gaia.known_time(j.not_before, j.steps) as not_before, j.not_before <= now() as may_run,
+    (extract(epoch from gaia.known_time(j.not_before, j.steps) - now()) * 1000)::int8 as wait_ms,
+    gaia.step_wait_of(j.subsystem, j.key) as step_wait,
     j.not_before = gaia.never() as waits_for_jobs, j.claimed_at, j.finished_at, j.created_at, j.replayed_at,
     j.deadline_at, j.deadline_at <= coalesce(j.finished_at, now()) as is_late,
     j.replaced_by,
@@ -161,7 +201,7 @@ select l.term, l.name, l.since,
         where k.locktype = 'advisory' and k.granted and k.objsubid = 2
           and k.database = (select oid from pg_database where datname = current_database())
           and k.classid::bigint = $1::bigint and k.objid = 1) as leads,
-    (select count(*) from gaia.scheduled_job) as scheduled_jobs,
+    gaia.scheduled_count() as scheduled_jobs,
     (select count(*) from gaia.scheduled_job where due_at <= now()) as overdue
 from gaia.leader l;
 
@@ -182,7 +222,7 @@ limit $1;
 -- name: fleetState
 -- The state of the fleet for its metrics. Reads only indexes and short tables.
 select
-    (select count(*) from gaia.scheduled_job)::int8 as scheduled_jobs,
+    gaia.scheduled_count() as scheduled_jobs,
     (select count(*) from gaia.scheduled_job where due_at <= now())::int8 as overdue,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     (select count(*) from gaia.scheduled_job where reason = 'held')::int8 as held,

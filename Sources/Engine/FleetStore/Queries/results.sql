@@ -124,7 +124,7 @@ with unchanged as materialized (
     from unnest($2::text[], $3::text[], $4::timestamptz[], $5::int8[]) as p (subsystem, key, due_at, pause_ms)
     cross join lateral (
         select from gaia.scheduled_job
-        where subsystem = p.subsystem and key = p.key and due_at = p.due_at and reason || '' = 'answer'
+        where subsystem = p.subsystem and key = p.key and due_at + interval '0' = p.due_at and reason || '' = 'answer'
         for update skip locked
     ) a
     where exists (select from gaia.leader where term = $1)

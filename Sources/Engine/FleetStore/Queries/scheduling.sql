@@ -105,20 +105,22 @@ returning j.subsystem, j.key, case when j.state <> 'discarded' then j.payload en
 -- name: postpone
 -- A queue of this subsystem is full. Makes its due jobs due later, so that they do not hold up the jobs of other subsystems.
 -- $1 term; $2 subsystem; $3 the only key, or null; $4 for how many seconds; $5 rows at most
-with refused as (
-    select subsystem, key
-    from gaia.scheduled_job
-    where subsystem = $2 and ($3::text is null or key = $3) and due_at <= now() and reason <> 'answer'
-      and exists (select from gaia.leader where term = $1)
-    order by key
+-- Rows that are locked are read again in the next round.
+with named as (
+    select ctid from gaia.scheduled_job
+    where subsystem = $2 and key = $3::text and due_at + interval '0' <= now() and reason <> 'answer'
+    for update skip locked
+), due as (
+    -- By time: the primary key would lead through all jobs of the subsystem that sleep.
+    select ctid from gaia.scheduled_job
+    where $3 is null and subsystem || '' = $2 and due_at <= now() and reason <> 'answer'
+    order by due_at
     limit $5
-    -- Rows that are locked are read again in the next round.
     for update skip locked
 )
-update gaia.scheduled_job a
+update gaia.scheduled_job
 set due_at = now() + make_interval(secs => $4)
-from refused r
-where a.subsystem = r.subsystem and a.key = r.key;
+where ctid = any (array(select ctid from named union all select ctid from due)) and exists (select from gaia.leader where term = $1);
 
 -- name: due
 -- Scheduled jobs that are due, oldest first. Reads gaia.scheduled_job by its index, then the jobs by their keys. With one join,

@@ -403,6 +403,21 @@ begin
         from gaia.awaited_steps(the_subsystem, the_key));
 end $$;
 
+-- The not_before of a job, for people. Null if it only stands for "until something happens": no step can wait longer than ten years.
+create or replace function gaia.known_time(not_before timestamptz, steps integer) returns timestamptz
+language plpgsql stable as $$
+begin
+    return case when not_before < gaia.never() and (steps = 0 or not_before < now() + interval '11 years') then not_before end;
+end $$;
+
+-- The rows of gaia.scheduled_job. Above 10,000 it is PostgreSQL's estimate, because millions of jobs can sleep.
+create or replace function gaia.scheduled_count() returns bigint
+language sql stable as $$
+    select case when count(*) < 10000 then count(*)
+        else greatest(count(*), (select reltuples::bigint from pg_class where oid = 'gaia.scheduled_job'::regclass)) end
+    from (select from gaia.scheduled_job limit 10000) s
+$$;
+
 -- Ends the wait of a delayed job or a retry, or the sleeps of a job. Returns false if the job does not wait for a time. A job that waits
 -- only for signals or calls is an error, because it would wait again at once: invalid_parameter_value (22023).
 create or replace function gaia.run_now(the_subsystem text, the_key text) returns boolean

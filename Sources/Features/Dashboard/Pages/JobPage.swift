@@ -36,24 +36,26 @@ extension DashboardPages {
             let broker = await dashboard.watch.use().read().snapshot.broker
             return broker.fault == nil ? broker.content?.queues.first { $0.name == name } : nil
         }
-        let explanation = try await explainer.explain(record, job)
+        let explanation = try await explainer.explain(record, job, listsSteps: false)
         let actions = try await store.actions(on: record.identity.description, atMost: Self.rowsMax)
         let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
         func document(_ json: String) -> HTML { isHidden ? .concealed : .json(json) }
         let payload: HTML =
             "\(document(record.payload))\(if: job.state == .discarded && isOperator && !isHidden, editor(record))"
+        let stepList = try await steps(of: record)
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.
-        let isLarge = (tree.upstream + tree.downstream).contains { $0.count > 1_000 }
+        let isLarge = (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
         let signals = try await signalForms(record)
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state
         return WebPage(
             title: PrintableText.escaped(record.identity.key), menu: "/jobs", refresh: isSettled || isLarge ? 10 : 1,
             content: """
-                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, version(record)))</div></header>
+                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(buttons(job, record))</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
+                \(stepList)\(if: job.state == .discarded && isOperator, replayFromStep(record))\(unreadSignals(of: record))
                 \(signals)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
@@ -66,6 +68,11 @@ extension DashboardPages {
         let record = try await record()
         if settings.hides(record.type) {
             throw PageError("This type is hidden for you. Use gaia job show.", status: 403)
+        }
+        if let name = fields["step"] {
+            let steps = StepLimit.flaw(inName: name) == nil ? try await store.steps(of: record.identity, named: name).steps : []
+            guard let step = steps.first else { throw PageError("The job has no such step.", status: 404) }
+            return PageResponse(step.document, type: "application/json")
         }
         return PageResponse(String(decoding: record.document, as: UTF8.self), type: "application/json")
     }
@@ -94,6 +101,7 @@ extension DashboardPages {
             ("Worker", text(record.worker)),
             ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),
             ("Group", personal(text(record.group?.name))), ("Replaced by", replacement),
+            ("Run", record.run.map { HTML.link(toRun: $0) }),
             ("Backoff", text(record.backoff)),
             ("Producer", personal(text(record.producer))), ("Reply to", personal(text(record.replyTo))),
             ("Correlation id", personal(text(record.correlationID))),
@@ -118,13 +126,17 @@ extension DashboardPages {
     private func version(_ record: JobRecord) -> [String: String] { ["id": self["id"], "token": String(record.token)] }
     private var seenToken: Int64 { Int64(self["token"]) ?? -1 }
 
-    private func buttons(_ job: JobDiagnostics, _ id: [String: String]) -> HTML {
+    private func buttons(_ job: JobDiagnostics, _ record: JobRecord) -> HTML {
+        let id = version(record)
         let skip: HTML = job.place?.state == .blocked ? button("Skip", "skip", id) : ""
         if job.state == .discarded {
             return "\(skip)\(button("Drop", "drop", id))\(button("Replay", "replay", id, isPrimary: true))"
         }
         if job.state.isFinal { return skip }
-        let waits = job.wait ?? .zero > .zero && job.scheduledReason != "held"
+        let waits =
+            job.stepWait == nil
+            ? job.wait ?? .zero > .zero && job.scheduledReason != "held"
+            : record.summary.steps.contains { $0.isAwaited && $0.kind == .sleep }
         return "\(button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
     }
 
@@ -135,14 +147,26 @@ extension DashboardPages {
             } else {
                 "<label>Members to replace, as a JSON object<textarea name='patch' rows='4' required></textarea></label>"
             }
-        let form = button("Replay with this change", "replay", version(record), isPrimary: true, inputs: input)
+        let inputs: HTML = "\(input)\(firstStepField(of: record, isRequired: false))"
+        let form = button("Replay with this change", "replay", version(record), isPrimary: true, inputs: inputs)
         return "<details class='stacked'><summary>Edit and replay</summary>\(form)</details>"
     }
 
+    private func replayFromStep(_ record: JobRecord) -> HTML {
+        if record.summary.stepCount == 0 { return "" }
+        let inputs = firstStepField(of: record, isRequired: true)
+        let form = button("Replay from this step", "replay", version(record), inputs: inputs)
+        return .section("Repeat steps", "<div class='filters'>\(form)</div>")
+    }
+
+    /// Asks about the first indeterminate step, or else about the whole job.
     private func resolver(_ record: JobRecord) -> HTML {
+        let step = record.summary.steps.first(where: \.isStarted)?.name
         let inputs: HTML = """
-            <label>What happened?<select name='decision' required><option></option><option value='succeeded'>It took effect</option>
-            <option value='retry'>No effect: run it again</option><option value='discarded'>No effect: discard it</option></select></label>
+            \(with: step, { HTML.hidden(["step": $0]) })\
+            <label>What happened\(with: step, { " in the step \($0, max: 200)" })?<select name='decision' required><option></option>
+            <option value='succeeded'>It took effect</option><option value='retry'>No effect: run it again</option>
+            <option value='discarded'>No effect: discard \(step == nil ? "it" : "the job")</option></select></label>
             <label>Result as JSON, if it took effect<input name='output'></label><label>Reason<input name='reason' maxlength='400'></label>
             """
         return .section(
@@ -159,10 +183,7 @@ extension DashboardPages {
     }
 
     func runNow() throws -> Action {
-        let job = try identity()
-        return Action(target: job.description, question: "Run this job now, before its time?") {
-            try await store.runNow(job) ? "The job was made due." : nil
-        }
+        Action(RunJobNow(try identity()), in: operations, question: "Run this job now, before its time?")
     }
 
     func replay() async throws -> Action {
@@ -171,7 +192,15 @@ extension DashboardPages {
         if let patch = fields["patch"] {
             payload = try SchemaForm.object(record.payload).setting(SchemaForm.object(patch))
         }
+        let step = self["from"].isEmpty ? nil : self["from"]
         var question = "Run this job again from its first attempt?"
+        if let step {
+            question += " The step '\(step.prefix(200))' and all later ones run again, with their effects."
+        } else if record.summary.stepCount > 0 {
+            question +=
+                payload == nil
+                ? " It keeps its recorded steps." : " If the payload differs, all steps run again, with their effects."
+        }
         if let payload {
             // A changed address could send the rest of the payload anywhere.
             if settings.hides(record.type) {
@@ -180,23 +209,23 @@ extension DashboardPages {
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
         return Action(
-            ReplayJob(record.identity, payload: payload, token: seenToken), in: operations, question: question)
+            ReplayJob(record.identity, payload: payload, from: step, token: seenToken), in: operations, question: question)
     }
 
     func resolve() throws -> Action {
         let (job, decision) = (try identity(), self["decision"])
-        let output = try self["output"].isEmpty ? nil : SchemaForm.json(self["output"], "The result").text
-        let resolutions: [String: Resolution] = [
-            "succeeded": .succeeded(output: output), "retry": .retry, "discarded": .discarded,
-        ]
-        guard let resolution = resolutions[decision] else { throw PageError("Choose what happened to the job.") }
+        let output = try self["output"].isEmpty ? nil : SchemaForm.json(self["output"], "The result")
+        guard ["succeeded", "retry", "discarded"].contains(decision) else {
+            throw PageError("Choose what happened to the job.")
+        }
+        let step = decision == "discarded" ? nil : fields["step"]
+        let target = step == nil ? "this job" : "this step"
         let question =
             decision == "retry"
-            ? "Run this job again? If it took effect, it does so twice." : "Mark this job as \(decision)?"
-        return Action(target: job.description, question: question) {
-            try await store.resolve(job, as: resolution, reason: self["reason"], token: seenToken) == nil
-                ? "The job was resolved: \(decision)." : nil
-        }
+            ? "Run \(target) again? If it took effect, it does so twice." : "Mark \(target) as \(decision)?"
+        return Action(
+            ResolveJob(job, as: decision, step: step, output: output, reason: self["reason"], token: seenToken),
+            in: operations, question: question)
     }
 
     func skip() throws -> Action {

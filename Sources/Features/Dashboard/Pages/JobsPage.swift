@@ -15,7 +15,7 @@ extension DashboardPages {
         }
         let search = JobSearch(
             key: key, type: type, subject: self["subject"], state: JobState(rawValue: self["state"]),
-            isBlocked: self["state"] == "blocked")
+            wait: JobSearch.waits.first { $0 == self["state"] })
         let answer = try await store.search(search, after: fields["after"], within: Self.searchTime)
         let known = try await store.knownTypes()
         let names = Array((known.subsystems.sorted() + known.types.sorted()).prefix(Self.rowsMax))
@@ -40,7 +40,7 @@ extension DashboardPages {
                 <label>Type or subsystem<input name='type' list='types' value='\(type)'></label>
                 <label>Subject<input name='subject' value='\(search.subject)'></label>
                 <label>State<select name='state'><option value=''>any</option>
-                \(HTML.options(JobState.allCases.map(\.rawValue) + ["blocked"], selected: self["state"]))</select></label>
+                \(HTML.options(JobState.allCases.map(\.rawValue) + JobSearch.waits, selected: self["state"]))</select></label>
                 <button class='primary'>Search</button><datalist id='types'>\(HTML.options(names))</datalist></form></section>
                 <section aria-label='Results'>\(table)<footer><p class='hint'>\(Self.coverage(search, answer))
                 Not searched: jobs that are still only in a queue, and jobs that retention has deleted.</p>

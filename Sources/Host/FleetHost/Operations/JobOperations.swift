@@ -59,10 +59,18 @@ extension OperationContext {
         try require(Grant(kind, JobType.isSubsystem(subsystem) ? subsystem : "*"))
     }
 
+    /// Whether the caller can see the job's payload, its results and its error messages.
+    func showsContent(of record: JobRecord) -> Bool {
+        owns(record) && has(Grant("read", record.type)) || !hides(record.type)
+    }
+
     /// ``JobRecord/document``, without what the caller must not see.
-    fileprivate func document(of record: JobRecord) -> RawJSON {
+    func document(of record: JobRecord) -> RawJSON {
+        var record = record
+        let isShown = showsContent(of: record)
+        if !isShown { record.summary.removeValues() }
         let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
-        if owns(record) && has(Grant("read", record.type)) || !hides(record.type) { return whole }
+        if isShown { return whole }
         let hidden = [
             "payload", "output", "errors", "progress", "subject", "group", "producer", "reply_to", "correlation_id",
         ]
@@ -146,7 +154,7 @@ package struct ListJobs: FleetOperation {
     }
 
     package func run(in context: OperationContext) async throws -> Answer {
-        let states = JobState.allCases.map(\.rawValue) + ["blocked"]
+        let states = JobState.allCases.map(\.rawValue) + JobSearch.waits
         guard states.contains(state ?? "blocked") else {
             throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
         }
@@ -155,7 +163,7 @@ package struct ListJobs: FleetOperation {
         }
         let search = JobSearch(
             key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "", state: state.flatMap { JobState(rawValue: $0) },
-            isBlocked: state == "blocked")
+            wait: JobSearch.waits.first { $0 == state })
         let found: JobSearch.Answer
         do {
             found = try await context.store.search(search, after: after, within: Self.searchTime)
@@ -238,15 +246,18 @@ package struct CancelJob: FleetOperation {
 /// Runs a failed job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), members: ["payload", "patch", "token"])
+        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), members: ["payload", "patch", "from", "token"])
     let subsystem, key: String
     let payload, patch: RawJSON?
+    let from: String?
     let token: Int64?
 
     /// - Parameters:
     ///   - patch: its members replace those of the payload.
+    ///   - from: this step and all later ones run again.
     ///   - token: the job's fencing token. If the job has run since, nothing happens.
-    package init(_ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, token: Int64? = nil) {
+    package init(_ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, from: String? = nil, token: Int64? = nil) {
+        self.from = from
         (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
     }
 
@@ -260,7 +271,10 @@ package struct ReplayJob: FleetOperation {
         }
         try context.settings.features.require(subsystems: [subsystem])
         let changed = try await changedPayload(of: record, context)
-        guard try await context.store.replay([(record.identity, changed)], token: token) == [.replayed] else {
+        let answers = try await explainingRefusal(ofStep: from) {
+            try await context.store.replay([(record.identity, changed)], from: from, token: token)
+        }
+        guard answers == [.replayed] else {
             throw Problem.wrongState(
                 "\(record.identity) is not discarded, or has run again since; see: gaia job show \(record.identity)")
         }

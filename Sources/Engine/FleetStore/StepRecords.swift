@@ -1,0 +1,157 @@
+import FleetModel
+import PostgresClient
+
+/// The result of a step or the payload of a signal, as much of it as was read.
+package struct StoredValue: Sendable {
+    /// JSON text, or only its start.
+    package let text: String
+    package let bytes: Int
+
+    package var isWhole: Bool { text.utf8.count == bytes }
+
+    fileprivate init?(_ row: PostgresRow) throws {
+        guard let text = try row.get("value", as: String?.self) else { return nil }
+        self.text = text
+        bytes = Int(try row.get("bytes", as: Int32.self))
+    }
+
+    /// Adds the member `name`, or else `NAME_start` and `NAME_bytes`.
+    fileprivate func write(as name: String, to json: inout JSONWriter) {
+        if isWhole { return json.member(named: name, json: text) }
+        json.member(named: "\(name)_start", text)
+        json.member(named: "\(name)_bytes", json: String(bytes))
+    }
+}
+
+/// A step of a job, for people.
+package struct StepRecord: Sendable {
+    package let number: Int
+    package let name: String
+    package let kind: StepKind
+    /// As in `gaia.step`.
+    package let state: String
+    /// Whether the job's last attempt was told to wait for it, and it is not over.
+    package let isAwaited: Bool
+    package let signal: String?
+    package let child: JobIdentity?
+    package let startedAt: String
+    package let until, finishedAt: String?
+    /// For a failed call, the error of the child.
+    package private(set) var output: StoredValue?
+
+    /// It must not be repeated, has begun, and has no result.
+    package var isStarted: Bool { state == "started" }
+
+    package var withoutOutput: StepRecord {
+        var step = self
+        step.output = nil
+        return step
+    }
+
+    fileprivate init(_ row: PostgresRow) throws {
+        let word: String = try row.get("kind")
+        guard let kind = StepKind(rawValue: word) else { throw UnknownState(name: word) }
+        self.kind = kind
+        number = Int(try row.get("number", as: Int32.self))
+        name = try row.get("name")
+        state = try row.get("state")
+        isAwaited = try row.get("is_awaited")
+        signal = try row.get("signal")
+        child = try row.get("child", as: String?.self).flatMap { JobIdentity($0) }
+        startedAt = try row.get("started_at", as: PostgresTimestamp.self).iso8601
+        until = try row.get("until", as: PostgresTimestamp?.self)?.iso8601
+        finishedAt = try row.get("finished_at", as: PostgresTimestamp?.self)?.iso8601
+        output = try StoredValue(row)
+    }
+
+    /// A JSON object.
+    package var document: String {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("number", number)
+        json.member("name", name)
+        json.member("kind", kind.rawValue)
+        json.member("state", state)
+        if let signal { json.member("signal", signal) }
+        if let child { json.member("child", child.description) }
+        json.member("started_at", startedAt)
+        if let until { json.member("until", until) }
+        if let finishedAt { json.member("finished_at", finishedAt) }
+        output?.write(as: "output", to: &json)
+        json.endObject()
+        return json.text
+    }
+}
+
+/// A signal that no step has read.
+package struct UnreadSignal: Sendable {
+    package let name, key, sentAt: String
+    package fileprivate(set) var payload: StoredValue?
+
+    /// A JSON object.
+    var document: String {
+        var json = JSONWriter()
+        json.beginObject()
+        json.member("name", name)
+        json.member("key", key)
+        json.member("sent_at", sentAt)
+        payload?.write(as: "payload", to: &json)
+        json.endObject()
+        return json.text
+    }
+}
+
+/// What the record of a job shows of its steps and signals. Its size is bounded.
+package struct StepSummary: Sendable {
+    package static let stepsMax = 50
+    package static let signalsMax = 20
+    /// Of a longer result or payload, only the start is read.
+    package static let valueBytesMax = 4_096
+
+    /// Those that the job waits for or that need an operator, and the latest others, in their order.
+    package var steps: [StepRecord] = []
+    package var stepCount = 0
+    /// The oldest first.
+    package var signals: [UnreadSignal] = []
+    package var signalCount = 0
+
+    /// For callers who must not see what a job has computed or received.
+    package mutating func removeValues() {
+        steps = steps.map(\.withoutOutput)
+        for index in signals.indices { signals[index].payload = nil }
+    }
+}
+
+extension FleetStore {
+    func stepSummary(of job: JobIdentity) async throws -> StepSummary {
+        func arguments(_ count: Int) -> [PostgresValue] {
+            [.text(job.subsystem), .text(job.key), .int64(Int64(count)), .int64(Int64(StepSummary.valueBytesMax))]
+        }
+        let steps = try await pool.execute(SQL.stepSummary, arguments(StepSummary.stepsMax))
+        let signals = try await pool.execute(SQL.unreadSignals, arguments(StepSummary.signalsMax))
+        return try StepSummary(
+            steps: steps.map { try StepRecord($0) }, stepCount: steps.first?.get("total", as: Int.self) ?? 0,
+            signals: signals.map { row in
+                try UnreadSignal(
+                    name: row.get("name"), key: row.get("signal_key"),
+                    sentAt: row.get("sent_at", as: PostgresTimestamp.self).iso8601, payload: StoredValue(row))
+            }, signalCount: signals.first?.get("total", as: Int.self) ?? 0)
+    }
+
+    /// The steps of a job in their order, with their whole results. A page ends early if the results are large.
+    ///
+    /// - Returns: also the value of `after` for the next page, or nil after the last one.
+    package func steps(of job: JobIdentity, named name: String? = nil, after: Int = 0, atMost count: Int = 500)
+        async throws -> (steps: [StepRecord], next: Int?)
+    {
+        let rows = try await pool.execute(
+            SQL.stepPage,
+            [
+                .text(job.subsystem), .text(job.key), name.map { .text($0) } ?? .null, .int64(Int64(after)),
+                .int64(Int64(count)), .int64(Int64(StepLimit.totalBytes / 4)),
+            ])
+        let steps = try rows.map { try StepRecord($0) }
+        let left = try rows.first?.get("total", as: Int.self) ?? 0
+        return (steps, left > steps.count ? steps.last?.number : nil)
+    }
+}

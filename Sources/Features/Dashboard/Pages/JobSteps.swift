@@ -1,0 +1,66 @@
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+/// The steps and the unread signals on the page of a job.
+extension DashboardPages {
+    private static let stepsPerPage = 25
+
+    /// Without the field `steps`, it shows those of the record. Otherwise it shows the steps after that number.
+    func steps(of record: JobRecord) async throws -> HTML {
+        if record.summary.stepCount == 0 { return "" }
+        var steps = record.summary.steps
+        var next: Int? = record.summary.stepCount > Self.stepsPerPage ? 0 : nil
+        if let after = Int(self["steps"]) {
+            (steps, next) = try await store.steps(of: record.identity, after: after, atMost: Self.stepsPerPage)
+        }
+        let table = HTML.table(
+            ["Name", "Kind", "State", "#Started", "#Ended", "Result"], steps, empty: "No more steps.", bytesMax: 30_000
+        ) { step in
+            [
+                "\(step.name, max: 200)", "\(step.kind.rawValue) \(target(of: step))", .state(step.state),
+                .time(step.startedAt), step.finishedAt == nil ? "\(with: step.until, { "until \($0)" })" : .time(step.finishedAt),
+                result(of: step, record),
+            ]
+        }
+        let link: HTML? = next.map { after in
+            let target = address("/job", ["id": self["id"], "steps": String(after)])
+            return "<a href='\(target)'>\(after == 0 ? "All from the first" : "Next steps")</a>"
+        }
+        return .section("Steps", aside: "\(steps.count) of \(record.summary.stepCount) \(link ?? "")", table)
+    }
+
+    private func target(of step: StepRecord) -> HTML {
+        if let child = step.child { return .link(to: child) }
+        return step.signal == step.name ? "" : "\(step.signal ?? "", max: 200)"
+    }
+
+    private func result(of step: StepRecord, _ record: JobRecord) -> HTML {
+        guard let output = step.output else { return "" }
+        if settings.hides(record.type) { return .concealed }
+        let whole = address("/job.json", ["id": self["id"], "step": step.name])
+        return "<code>\(output.text, max: 120)</code>\(if: output.bytes > 80, " <a href='\(whole)'>\(output.bytes) bytes</a>")"
+    }
+
+    func unreadSignals(of record: JobRecord) -> HTML {
+        let summary = record.summary
+        if summary.signals.isEmpty { return "" }
+        let table = HTML.table(["Key", "Name", "#Sent", "Payload"], summary.signals, bytesMax: 8_000) { signal in
+            [
+                "\(signal.key, max: 200)", "\(signal.name, max: 200)", .time(signal.sentAt),
+                settings.hides(record.type) ? .concealed : "<code>\(signal.payload?.text ?? "", max: 120)</code>",
+            ]
+        }
+        return .section("Unread signals", aside: "\(summary.signals.count) of \(summary.signalCount)", table)
+    }
+
+    /// The field of a form that names the first step to run again. Nothing if the job has no steps.
+    func firstStepField(of record: JobRecord, isRequired: Bool) -> HTML {
+        if record.summary.stepCount == 0 { return "" }
+        return """
+            <label>First step to run again<input name='from' list='step-names'\(if: isRequired, " required")></label>\
+            \(if: isRequired, "<datalist id='step-names'>\(HTML.options(record.summary.steps.suffix(20).map(\.name)))</datalist>")
+            """
+    }
+}

@@ -1,0 +1,133 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+import PostgresClient
+
+extension OperationContext {
+    /// The job that an operator wants to change.
+    func existingJob(_ subsystem: String, _ key: String) async throws -> JobRecord {
+        if let record = try await job(subsystem, key).record { return record }
+        throw Problem(.notFound, "the ledger has no job \(subsystem)/\(key); to search for it: gaia job list")
+    }
+}
+
+/// Runs a request about the steps of a job. If they do not allow it, the ledger says why and what to do.
+package func explainingRefusal<Value>(ofStep name: String?, _ body: () async throws -> Value) async throws -> Value {
+    if let flaw = name.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem(.unprocessableContent, flaw) }
+    do { return try await body() } catch let error as PostgresError where error.sqlState == "22023" {
+        throw Problem(.conflict, error.message)
+    }
+}
+
+/// One page of the steps of a job, with their whole results.
+package struct ListSteps: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let steps: [RawJSON]
+        /// The value of `after` for the next page. Nil after the last one.
+        package let next: Int?
+    }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/jobs/{subsystem}/{key}/steps", needs: .scoped("read", "view"), members: ["name"], numbers: ["after"])
+    let subsystem, key: String
+    let name: String?
+    package var after: Int?
+
+    package init(_ job: JobIdentity, name: String? = nil) {
+        (subsystem, key, self.name) = (job.subsystem, job.key, name)
+    }
+
+    package func check(in context: OperationContext) throws {
+        if !context.has(.view) { try context.require("read", within: subsystem) }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        if let flaw = name.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem.badRequest(flaw) }
+        guard after ?? 0 >= 0 else { throw Problem.badRequest("'after' must be the 'next' of the last page") }
+        let record = try await context.existingJob(subsystem, key)
+        if !context.has(.view) { try context.require(Grant("read", record.type)) }
+        let page = try await context.store.steps(of: record.identity, named: name, after: after ?? 0)
+        if let name, page.steps.isEmpty {
+            throw Problem(
+                .notFound, "\(record.identity) has no step '\(name)'; to see all: gaia job steps \(record.identity)")
+        }
+        let steps = context.showsContent(of: record) ? page.steps : page.steps.map(\.withoutOutput)
+        return Answer(steps: steps.map { RawJSON(unchecked: $0.document) }, next: page.next)
+    }
+}
+
+/// An operator's decision about an indeterminate job, or about one of its steps. The answer is the job's record.
+package struct ResolveJob: FleetOperation {
+    package static let endpoint = Endpoint(
+        .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate),
+        members: ["decision", "step", "output", "reason", "token"])
+    let subsystem, key, decision: String
+    let step, reason: String?
+    let output: RawJSON?
+    let token: Int64?
+
+    /// - Parameters:
+    ///   - decision: `succeeded`, `retry` or `discarded`.
+    ///   - token: the job's fencing token. If the job has run since, nothing happens.
+    package init(
+        _ job: JobIdentity, as decision: String, step: String?, output: RawJSON?, reason: String, token: Int64? = nil
+    ) {
+        (subsystem, key, self.decision, self.step) = (job.subsystem, job.key, decision, step)
+        (self.output, self.reason, self.token) = (output, reason, token)
+    }
+
+    package var change: Change? { Change("resolve", on: "\(subsystem)/\(key)") }
+
+    package func run(in context: OperationContext) async throws -> RawJSON {
+        let resolution = try self.resolution()
+        let record = try await context.existingJob(subsystem, key)
+        let state = try await explainingRefusal(ofStep: step) {
+            try await context.store.resolve(
+                record.identity, as: resolution, reason: reason ?? "", step: step, token: token)
+        }
+        if let state {
+            let what = state == "changed" ? "has run again since" : "is \(state), not indeterminate"
+            throw Problem.wrongState("\(record.identity) \(what); nothing was changed")
+        }
+        return context.document(of: try await context.job(subsystem, key).record ?? record)
+    }
+
+    private func resolution() throws -> Resolution {
+        func invalid(_ text: String) -> Problem { Problem(.unprocessableContent, text) }
+        if reason?.utf8.contains(0) == true { throw invalid("a reason cannot contain a NUL character") }
+        switch decision {
+        case "succeeded":
+            do { return .succeeded(output: try output.map { try RawJSON($0.text).text }) } catch {
+                throw invalid("the output cannot be stored: \(error)")
+            }
+        case "retry", "discarded":
+            guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
+            return decision == "retry" ? .retry : .discarded
+        default: throw invalid("the decision must be succeeded, retry or discarded")
+        }
+    }
+
+    package func outcome(of _: RawJSON) -> String? { "\(step == nil ? "The job" : "A step") was resolved: \(decision)." }
+}
+
+/// Ends the wait of a delayed job or a retry, or the sleep of a job. The answer is the job's record.
+package struct RunJobNow: FleetOperation {
+    package static let endpoint = Endpoint(.post, "/v1/jobs/{subsystem}/{key}/run-now", needs: .grant(.operate))
+    let subsystem, key: String
+
+    package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
+
+    package var change: Change? { Change("run now", on: "\(subsystem)/\(key)") }
+
+    package func run(in context: OperationContext) async throws -> RawJSON {
+        let record = try await context.existingJob(subsystem, key)
+        guard try await explainingRefusal(ofStep: nil, { try await context.store.runNow(record.identity) }) else {
+            throw Problem.wrongState(
+                "\(record.identity) does not wait for a time; see: gaia job explain \(record.identity)")
+        }
+        return context.document(of: try await context.job(subsystem, key).record ?? record)
+    }
+
+    package func outcome(of _: RawJSON) -> String? { "The job was made due." }
+}

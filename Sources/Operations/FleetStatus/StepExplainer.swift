@@ -1,0 +1,77 @@
+import FleetModel
+import FleetStore
+
+/// What a job with steps waits for.
+extension JobExplainer {
+    /// Nil if the job waits in no step.
+    func stepWait(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict? {
+        let awaited = record.summary.steps.filter(\.isAwaited)
+        guard let cause = job.stepWait, !awaited.isEmpty else { return nil }
+        var sentences: [String] = []
+        for step in awaited.prefix(3) { sentences.append(try await sentence(about: step, of: record)) }
+        if awaited.count > 3 { sentences.append("To see its other waits: gaia job steps \(record.identity)") }
+        if let pause = job.pause { sentences.append("\(Pauses.text(pause.scope)) is paused, so it cannot go on yet") }
+        if try await store.leader()?.leads != true {
+            sentences.append("There is no leader to wake it: start gaia dispatcher")
+        }
+        return (cause, sentences.joined(separator: ". ") + ".")
+    }
+
+    private func sentence(about step: StepRecord, of record: JobRecord) async throws -> String {
+        let until = step.until.map { " until \($0)" } ?? ""
+        if let name = step.signal {
+            if record.summary.signals.contains(where: { $0.name == name }) {
+                return "The signal '\(name)' has arrived, and the leader wakes the job"
+            }
+            return
+                "It waits for the signal '\(name)'\(until); send it with: gaia job signal \(record.identity) \(Self.word(name))"
+        }
+        guard let child = step.child else {
+            return "It sleeps in '\(step.name)'\(until); to end the sleep: gaia job run-now \(record.identity)"
+        }
+        let start = "It waits in '\(step.name)' for \(child), which"
+        guard let called = try await store.diagnostics(of: child) else {
+            return "\(start) is not in the ledger; enqueue it again, or cancel this job"
+        }
+        let state = called.stepWait ?? called.state.rawValue
+        let remedy = called.state == .indeterminate ? "to decide about it" : "see"
+        return "\(start) is \(state); \(remedy): gaia job explain \(child)"
+    }
+
+    /// Nil if no step of the job is indeterminate.
+    func indeterminateStep(_ record: JobRecord) -> Verdict? {
+        let started = record.summary.steps.filter(\.isStarted)
+        guard let step = started.first else { return nil }
+        let others = started.count > 1 ? " Other steps are indeterminate too." : ""
+        return (
+            "indeterminate",
+            "Its step '\(step.name)' began at \(step.startedAt), has no result, and must not be repeated.\(others) "
+                + "Find out whether it took effect, then: gaia job resolve \(record.identity) --step \(Self.word(step.name)) "
+                + "--as succeeded --output JSON, or --as retry"
+        )
+    }
+
+    func events(of summary: StepSummary) -> [JobExplanation.Event] {
+        func excerpt(_ value: StoredValue?) -> String {
+            guard let value, value.text != "null" else { return "" }
+            return ": " + shown(value.isWhole && value.text.count <= 100 ? value.text : "\(value.text.prefix(100))…")
+        }
+        let steps = summary.steps.map { step in
+            JobExplanation.Event(
+                at: step.finishedAt ?? step.startedAt,
+                what: "\(step.kind.rawValue) '\(step.name)' \(step.state)\(excerpt(step.output))")
+        }
+        let signals = summary.signals.map {
+            JobExplanation.Event(at: $0.sentAt, what: "signal '\($0.name)' sent, not read\(excerpt($0.payload))")
+        }
+        guard summary.stepCount > steps.count, let first = summary.steps.first else { return steps + signals }
+        let rest = "\(Format.count(summary.stepCount - steps.count)) more steps; to see all: gaia job steps"
+        return [JobExplanation.Event(at: first.startedAt, what: rest)] + steps + signals
+    }
+
+    /// A name as one word for a shell.
+    private static func word(_ name: String) -> String {
+        name.allSatisfy { $0.isLetter || $0.isNumber || "-_.:".contains($0) }
+            ? name : "'\(name.replacing("'", with: #"'\''"#))'"
+    }
+}

@@ -1,0 +1,159 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+
+/// The arguments that name one job of the ledger.
+struct JobArgument: ParsableArguments {
+    @Argument(help: "The idempotency key, or SUBSYSTEM/KEY.")
+    var key: String
+    @Option(name: .long, help: "The subsystem, if several subsystems use the key.", transform: subsystemName)
+    var subsystem: String?
+
+    func find(_ settings: FleetConfiguration) async throws -> JobIdentity {
+        if let job = try JobCommand.only(await settings.perform(FindJobs(key, in: subsystem)).jobs, key) { return job }
+        throw ProcessFailure(.notFound, "no job has the key '\(key)'")
+    }
+}
+
+extension JobCommand {
+    /// `gaia job steps`
+    struct Steps: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "List all steps of a job, with their times and results.",
+            discussion: "--json and --step print whole results. Exit status 66 if there is no such job or step.")
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var job: JobArgument
+        @Option(name: .long, help: "Only the step with this name.")
+        var step: String?
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                var request = ListSteps(try await job.find(loaded), name: step)
+                var steps: [RawJSON] = []
+                repeat {
+                    let answer = try await loaded.perform(request)
+                    steps += answer.steps
+                    request.after = answer.next
+                } while request.after != nil
+                if json {
+                    let text = steps.map(\.indented).joined(separator: ",\n")
+                    return Terminal.print("[\(PrintableText(json: text))]")
+                }
+                if steps.isEmpty { return Terminal.print("the job has recorded no steps") }
+                let lines = steps.map { JobView.line(ofStep: $0, resultMax: step == nil ? 100 : .max) }
+                Terminal.print(lines.joined(separator: "\n"))
+            }
+        }
+    }
+
+    /// `gaia job replay`
+    struct Replay: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Run a failed job again. It keeps its recorded steps.",
+            discussion: """
+                With --from, that step and all later ones run again. Without it, all steps run again if the payload has changed. \
+                The command does not wait for the job; 'gaia dead replay' does, and also replays groups. \
+                Exit status 66 if no job has this key, 65 if the job is not discarded or has no such step.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var job: JobArgument
+        @Option(name: .long, help: "The first step to run again.")
+        var from: String?
+        @Option(name: .long, help: "A new payload, as JSON.")
+        var payload: String?
+        @Option(name: .long, help: "A JSON object; its members replace those of the payload.")
+        var patch: String?
+
+        func validate() throws {
+            if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
+        }
+
+        func run() async throws {
+            try await report {
+                let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: false)
+                let loaded = try settings.load()
+                let identity = try await job.find(loaded)
+                _ = try await loaded.perform(
+                    ReplayJob(identity, payload: change.payload, patch: change.patch, from: from))
+                Terminal.print("\(identity) runs again")
+            }
+        }
+    }
+
+    /// `gaia job run-now`
+    struct RunNow: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "run-now", abstract: "End the wait of a delayed job or a retry, or the sleep of a job.",
+            discussion: "Exit status 66 if no job has this key, 65 if the job does not wait for a time.")
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var job: JobArgument
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                let identity = try await job.find(loaded)
+                _ = try await loaded.perform(RunJobNow(identity))
+                Terminal.print("\(identity) is due")
+            }
+        }
+    }
+
+    /// `gaia job resolve`
+    struct Resolve: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Resolve an indeterminate job or step: it was interrupted, and it is not safe to retry.",
+            discussion: """
+                First find out whether it took effect. Then choose:
+                  --as succeeded   it did; --output sets its output
+                  --as retry       it did not; run it again
+                  --as discarded   it did not; do not run the job again
+                With --step, the decision is about that step, and the job then goes on.
+                Exit status 66 if no job has this key, 65 if the job or the step is not indeterminate.
+                """)
+
+        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded, retry }
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var job: JobArgument
+        @Option(name: .long, help: "The step that has begun and has no result.")
+        var step: String?
+        @Option(name: .customLong("as"), help: "succeeded, discarded or retry.")
+        var decision: Decision
+        @Option(name: .long, help: "The output of a job or a step that succeeded, as JSON.")
+        var output: String?
+        @Option(name: .long, help: "How you found out; it is kept in the job's history.")
+        var reason = ""
+
+        func validate() throws {
+            if output != nil, decision != .succeeded { throw ValidationError("--output needs --as succeeded") }
+        }
+
+        func run() async throws {
+            try await report {
+                let json: RawJSON?
+                do { json = try output.map { try RawJSON($0) } } catch {
+                    throw ProcessFailure(.usage, "--output: \(error)")
+                }
+                let loaded = try settings.load()
+                let identity = try await job.find(loaded)
+                let record = try await loaded.perform(
+                    ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
+                guard let step else { return Terminal.print("\(identity): \(decision.rawValue)") }
+                let next = record["steps"]?.elements?.first { $0["state"]?.string == "started" }?["name"]?.string
+                let rest =
+                    record["state"]?.string == JobState.cancelled.rawValue
+                    ? "the job is cancelled, as was requested earlier"
+                    : record["state"]?.string == JobState.indeterminate.rawValue
+                        ? "now decide about the step '\(next ?? "")'" : "the job goes on"
+                Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
+            }
+        }
+    }
+}

@@ -1,0 +1,169 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+@Suite("What operators do with steps", .timeLimit(.minutes(30)))
+struct StepRepairTests {
+    private let job = Ledger.identity("k")
+
+    private func steps(_ ledger: Ledger) async throws -> [String] {
+        try await ledger.record("k").summary.steps.map { "\($0.name) \($0.state)" }
+    }
+
+    private func expectRefusal(saying text: String, _ body: () async throws -> Void) async {
+        let error = await #expect(throws: PostgresError.self) { try await body() }
+        #expect(error?.sqlState == "22023" && error?.message.contains(text) == true, "\(String(describing: error))")
+    }
+
+    @Test("A job goes on without using an attempt when its last indeterminate step is resolved")
+    func resolve() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await store.playAttempt("k", ["a": .start, "b": .start], then: .unsure)
+            await expectRefusal(saying: "gaia job resolve test/k --step 'a'") {
+                _ = try await store.resolve(job, as: .retry, reason: "")
+            }
+            await expectRefusal(saying: "name 'a' or 'b'") {
+                _ = try await store.resolve(job, as: .retry, reason: "", step: "c")
+            }
+            await expectRefusal(saying: "the limit is") {
+                let large = "\"\(String(repeating: "x", count: StepLimit.outputBytes))\""
+                _ = try await store.resolve(job, as: .succeeded(output: large), reason: "", step: "a")
+            }
+            #expect(try await store.resolve(job, as: .succeeded(output: "7"), reason: "", step: "a") == nil)
+            #expect(try await ledger.record("k").state == "indeterminate")
+            #expect(try await store.resolve(job, as: .retry, reason: "", step: "b") == nil)
+            #expect(try await steps(ledger) == ["a succeeded"])
+
+            let answers = try await store.playAttempt("k", ["a": .start, "b": .result("8")], then: .succeed(output: "9"))
+            #expect(answers == [.succeeded(output: "7"), .succeeded(output: "8")])
+            let record = try await ledger.record("k")
+            #expect(record.state == "succeeded" && record.attempt == 1)
+        }
+    }
+
+    @Test("An earlier request to cancel a job still holds after its step is resolved", arguments: [true, false])
+    func cancelled(hasSucceeded: Bool) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.playAttempt("k", ["a": .start], then: .unsure)
+            try await ledger.pool.script("insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'no')")
+            let resolution: Resolution = hasSucceeded ? .succeeded(output: nil) : .retry
+            #expect(try await ledger.store.resolve(job, as: resolution, reason: "", step: "a") == nil)
+            #expect(try await ledger.record("k").state == "cancelled")
+            #expect(try await ledger.scheduledJob("k")?.reason == "answer")
+        }
+    }
+
+    @Test("A replay of a discarded job does not repeat a step that is still indeterminate")
+    func discarded() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.playAttempt("k", ["a": .start], then: .unsure)
+            #expect(try await ledger.store.resolve(job, as: .discarded, reason: "") == nil)
+            #expect(try await ledger.store.replay([(job, nil)]) == [.replayed])
+            let answer = try await ledger.claim(Ledger.request("k"), by: ledger.worker())
+            #expect(answer.word == "ended as indeterminate")
+        }
+    }
+
+    @Test(
+        "A replay keeps the steps unless the payload has changed or a step is named",
+        arguments: [
+            (nil, nil, 3), (#"{ "n": 1 }"#, nil, 3), (#"{"n":2}"#, nil, 0), (nil, "b", 1), (#"{"n":2}"#, "c", 2),
+        ] as [(String?, String?, Int)])
+    func replay(payload: String?, from: String?, kept: Int) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.playAttempt(
+                "k", ["a": .result("1"), "b": .result("2"), "c": .result("3")], then: .broken)
+            await expectRefusal(saying: "'a', 'b', 'c'") { _ = try await ledger.store.replay([(job, nil)], from: "d") }
+            #expect(try await ledger.store.replay([(job, payload)], from: from) == [.replayed])
+            #expect(try await steps(ledger) == ["a", "b", "c"].prefix(kept).map { "\($0) succeeded" })
+        }
+    }
+
+    @Test("A replay from a signal drops that signal, and later steps read theirs again")
+    func signals() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let waits: KeyValuePairs<String, StepWrite> = [
+                "a": .signal("a", within: nil), "b": .signal("b", within: nil),
+            ]
+            try await ledger.pool.script("select gaia.signal('test/k', 'a', '1'), gaia.signal('test/k', 'b', '2')")
+            try await ledger.store.playAttempt("k", waits, then: .broken)
+            _ = try await ledger.store.replay([(job, nil)], from: "a")
+            #expect(try await ledger.record("k").summary.signals.map(\.name) == ["b"])
+            try await ledger.pool.script("select gaia.signal('test/k', 'a', '3')")
+            let answers = try await ledger.store.playAttempt("k", waits, then: .succeed(output: "0"))
+            #expect(answers == [.succeeded(output: "3"), .succeeded(output: "2")])
+        }
+    }
+
+    @Test("After a replay, a failed call asks its child again")
+    func failedCall() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await store.playAttempt("k", ["ship": .child("kid")], then: .suspend)
+            #expect(try await ledger.record("k").wait == "awaiting-call")
+            _ = try await store.cancel(Ledger.identity("kid"), reason: "no")
+            try await ledger.pool.script("select gaia.wake_job('test', 'k')")
+            try await store.playAttempt("k", ["ship": .child("kid")], then: .broken)
+            #expect(try await steps(ledger) == ["ship failed"])
+
+            _ = try await store.replay([(job, nil)])
+            try await ledger.pool.script("select gaia.run_again('test', 'kid', 'again')")
+            #expect(try await store.playAttempt("k", ["ship": .child("kid")], then: .suspend) == [.waiting])
+        }
+    }
+
+    @Test("'Run now' ends a sleep, and is refused for a job that would wait again")
+    func runNow() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            let waits: KeyValuePairs<String, StepWrite> = [
+                "nap": .sleep(.seconds(86_400)), "go": .signal("go", within: nil),
+            ]
+            try await store.playAttempt("k", waits, then: .suspend)
+            #expect(try await store.runNow(job))
+            #expect(try await store.playAttempt("k", waits, then: .suspend) == [.succeeded(output: "null"), .waiting])
+
+            let record = try await ledger.record("k")
+            #expect(record.wait == "awaiting-signal" && record.notBefore == nil)
+            await expectRefusal(saying: "gaia job signal test/k") { _ = try await store.runNow(job) }
+            for (wait, count) in [("awaiting-signal", 1), ("sleeping", 0)] {
+                let found = try await store.search(JobSearch(wait: wait), after: nil, within: .seconds(600))
+                #expect(found.jobs.count == count)
+            }
+            #expect(try await store.overview().overdue == 0)
+        }
+    }
+
+    @Test("The record of a job with many large steps is small, and the pages of steps have all of them")
+    func bounds() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.playAttempt("k", ["first": .start], then: .unsure)
+            try await ledger.pool.script(
+                """
+                insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at)
+                select 'test', 'k', 's' || n, n, 'step', 'succeeded', 1,
+                    '"' || repeat('x', case when n > 9990 then 250000 else 1 end) || '"', now(), now()
+                from generate_series(2, 10000) n;
+                select gaia.count_steps('test', 'k');
+                """)
+            let record = try await ledger.record("k")
+            #expect(record.summary.stepCount == 10_000 && record.summary.steps.count == StepSummary.stepsMax)
+            #expect(record.summary.steps.first?.name == "first" && record.document.count < 20_000)
+            _ = try RawJSON(record.document)
+
+            var numbers: [Int] = []
+            var next: Int? = 0
+            while let after = next {
+                let page = try await ledger.store.steps(of: job, after: after)
+                #expect(page.steps.allSatisfy { $0.output?.isWhole != false })
+                #expect(page.steps.compactMap(\.output?.bytes).reduce(0, +) < 1_500_000)
+                numbers += page.steps.map(\.number)
+                next = page.next
+            }
+            #expect(numbers == Array(1...10_000))
+        }
+    }
+}

@@ -1,0 +1,77 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Commands for jobs with steps", .timeLimit(.minutes(30)))
+struct StepCommandTests {
+    private struct Shell {
+        let environment: [String: String]
+
+        @discardableResult
+        func callAsFunction(_ line: String, status: Int32 = 0, saying texts: String...) async throws -> String {
+            let arguments = line.split(separator: " ").map { String($0) }
+            let run = try await Program.run(try Program.gaia, arguments, environment: environment)
+            #expect(run.status == .exited(status) && texts.allSatisfy { run.output.contains($0) }, "\(line): \(run)")
+            return run.output
+        }
+    }
+
+    @Test("An operator sees, resolves, replays and wakes jobs with steps", arguments: [false, true])
+    func operate(overHTTP: Bool) async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            let store = web.fleet.store
+            let token = try await web.addToken("ada", "view", "operate", "read:*")
+            let gaia = Shell(
+                environment: overHTTP ? ["GAIA_URL": web.url, "GAIA_TOKEN": token] : web.fleet.place.environment)
+            let large = "\"\(String(repeating: "x", count: 9_000))\""
+            try await store.playAttempt("unsure", ["load": .result(large), "charge": .start], then: .unsure)
+            try await store.playAttempt("failed", ["a": .result("41"), "b": .result("42")], then: .broken)
+            try await store.playAttempt("asleep", ["cool-off": .sleep(.seconds(86_400))], then: .suspend)
+            try await store.playAttempt("open", ["approved": .signal("approved", within: nil)], then: .suspend)
+            try await store.playAttempt("caller", ["ship": .child("unsure-child")], then: .suspend)
+            try await store.pool.script("select gaia.signal('test/open', 'other', '17')")
+
+            try await gaia("job show unsure", saying: "step 'charge' started", "(9002 bytes)")
+            try await gaia("job steps unsure --step load", saying: large)
+            try await gaia("job steps unsure --step none", status: 66)
+            try await gaia("job explain unsure", saying: "gaia job resolve test/unsure --step charge")
+            try await gaia("job resolve unsure --as retry", status: 65, saying: "--step 'charge'")
+            try await gaia("job resolve unsure --step charge --as succeeded --output [7]", saying: "the job goes on")
+            try await gaia("job steps unsure", saying: "step 'charge' succeeded", ": [7]")
+
+            try await gaia("job explain failed", saying: "step 'b' succeeded: 42", "--from")
+            try await gaia("job replay failed --from c", status: 65, saying: "'a', 'b'")
+            try await gaia("job replay failed --from b")
+            #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
+
+            try await gaia("job list --state sleeping", saying: "test/asleep")
+            try await gaia("job explain asleep", saying: "It sleeps in 'cool-off' until")
+            try await gaia("job run-now asleep")
+            try await gaia("job run-now asleep", status: 65)
+
+            let shown = try await gaia("job show open", saying: "awaiting-signal", "'other', not read: 17")
+            #expect(!shown.contains("not before"))
+            try await gaia("job explain open", saying: "send it with: gaia job signal test/open approved")
+            try await gaia("job run-now open", status: 65, saying: "gaia job signal")
+            try await gaia("job explain caller", saying: "It waits in 'ship' for test/unsure-child, which is")
+        }
+    }
+
+    @Test("The results of steps and the payloads of signals of a hidden type need a grant")
+    func hidden() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in
+            let gaia = Shell(environment: ["GAIA_URL": web.url, "GAIA_TOKEN": try await web.addToken("bob", "view")])
+            try await web.fleet.store.playAttempt(
+                "k", ["load": .result(#""secret""#), "nap": .sleep(.seconds(86_400))], then: .suspend)
+            try await web.fleet.store.pool.script(#"select gaia.signal('test/k', 'go', '"secret"')"#)
+            for line in ["job show k --json", "job steps k --json", "job explain k"] {
+                let output = try await gaia(line, saying: "load")
+                #expect(!output.contains("secret"), "\(output)")
+            }
+            try await gaia("job resolve k --as retry", status: 78, saying: "operate")
+        }
+    }
+}
