@@ -166,7 +166,8 @@ package final class LeadershipRecord: Sendable {
     static func gauges(_ fleet: FleetState) -> [(name: String, help: String, value: Double)] {
         [
             (
-                "scheduled_jobs", "Delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.",
+                "scheduled_jobs",
+                "Delayed jobs, retries, jobs that wait in a step, and jobs to publish again. An estimate above 10,000.",
                 Double(fleet.scheduledJobs)
             ),
             ("overdue_jobs", "Scheduled jobs that are due.", Double(fleet.overdue)),

@@ -101,7 +101,9 @@ extension FleetStore {
     ///   - step: this step and all later ones run again. If a job does not have it, nothing is replayed.
     ///   - token: the fencing token that the operator saw. A job that has run since counts as unknown.
     /// - Returns: an answer for each, in order.
-    package func replay(_ jobs: [(identity: JobIdentity, payload: String?)], from step: String? = nil, token: Int64? = nil)
+    package func replay(
+        _ jobs: [(identity: JobIdentity, payload: String?)], from step: String? = nil, token: Int64? = nil
+    )
         async throws -> [ReplayAnswer]
     {
         if jobs.isEmpty { return [] }

@@ -41,7 +41,9 @@ extension FleetStore {
     /// - Parameter step: the step that the decision is about, or nil for the whole job.
     /// - Returns: nil if the job was resolved. Otherwise its state, which was not indeterminate, or "unknown" if there is no such
     ///   job.
-    package func resolve(_ identity: JobIdentity, as resolution: Resolution, reason: String, step: String? = nil, token: Int64? = nil)
+    package func resolve(
+        _ identity: JobIdentity, as resolution: Resolution, reason: String, step: String? = nil, token: Int64? = nil
+    )
         async throws -> String?
     {
         let (word, output): (String, String?) =

@@ -47,7 +47,9 @@ package struct JobExplainer: Sendable {
     }
 
     /// - Parameter listsSteps: whether the timeline has the job's steps and signals.
-    package func explain(_ record: JobRecord, _ job: JobDiagnostics, listsSteps: Bool = true) async throws -> JobExplanation {
+    package func explain(_ record: JobRecord, _ job: JobDiagnostics, listsSteps: Bool = true) async throws
+        -> JobExplanation
+    {
         let (cause, sentence) = try await verdict(record, job)
         return JobExplanation(
             job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job),
@@ -281,7 +283,9 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    private func timeline(_ record: JobRecord, _ job: JobDiagnostics, steps: [JobExplanation.Event]) -> [JobExplanation.Event] {
+    private func timeline(_ record: JobRecord, _ job: JobDiagnostics, steps: [JobExplanation.Event]) -> [JobExplanation
+        .Event]
+    {
         var events = [
             JobExplanation.Event(
                 at: record.createdAt, what: "created\(record.producer.map { " by \(shown($0))" } ?? "")")

@@ -76,7 +76,8 @@ package struct JobView {
         return lines.joined(separator: "\n")
     }
 
-    private func list(_ name: String, count: String, rest: String, line: (RawJSON) -> PrintableText) -> [PrintableText] {
+    private func list(_ name: String, count: String, rest: String, line: (RawJSON) -> PrintableText) -> [PrintableText]
+    {
         guard let elements = members[name]?.elements else { return [] }
         let part = String(elements.count) == self[count] ? "" : " (\(elements.count) of \(self[count])\(rest))"
         let title: PrintableText = "  \(name)\(part)"

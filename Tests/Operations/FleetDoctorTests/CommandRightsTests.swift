@@ -135,7 +135,9 @@ private struct Bench {
 
     /// Whether the command had the permissions it needs. Some commands find nothing to work on here.
     static func isDone(_ command: String, _ status: ChildProcess.ExitStatus) -> Bool {
-        if ["gaia job resolve", "gaia job run-now", "gaia job republish", "gaia backlog skip"].contains(where: command.hasPrefix) {
+        if ["gaia job resolve", "gaia job run-now", "gaia job republish", "gaia backlog skip"].contains(
+            where: command.hasPrefix)
+        {
             return status == .exited(65)
         }
         if command.hasPrefix("gaia service remove") { return status == .exited(66) }

@@ -282,7 +282,7 @@ end $$;
 
 -- Applies an operator's decision to a step of a locked job that has begun and has no result. Without a step, it checks that no such
 -- step is in the way of a decision about the whole job.
-create or replace function gaia.resolve_step(j gaia.job, step text, decision text, the_output text) returns void
+create or replace function gaia.resolve_step(j gaia.job, the_step text, decision text, the_output text) returns void
 language plpgsql as $$
 declare
     bytes_max constant integer := (gaia.step_limits()).output_bytes;
@@ -290,25 +290,27 @@ declare
         select name from gaia.step where key = j.key and subsystem = j.subsystem and state = 'started' order by number);
     job constant text := j.subsystem || '/' || j.key;
     flaw constant text := case
-        when step is null then case when started <> '{}' and decision <> 'discarded' then format(
+        when the_step is null then case when started <> '{}' and decision <> 'discarded' then format(
             'the step ''%s'' of %s has begun and has no result; decide about it: gaia job resolve %s --step ''%s'' --as %s',
             started[1], job, job, started[1], decision) end
-        when decision = 'discarded' then format('the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(step, 200))
-        when step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(step, 200), case started
-            when '{}' then 'decide about the whole job, without a step' else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
+        when decision = 'discarded' then format(
+            'the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(the_step, 200))
+        when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job, left(the_step, 200),
+            case started when '{}' then 'decide about the whole job, without a step'
+                else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
         when octet_length(the_output) > bytes_max then format(
             'the result of the step ''%s'' has %s bytes, and the limit is %s; give a reference instead',
-            step, octet_length(the_output), bytes_max) end;
+            the_step, octet_length(the_output), bytes_max) end;
 begin
     if flaw is not null then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
-    elsif step is null then
+    elsif the_step is null then
         return;
     elsif decision = 'retry' then
-        delete from gaia.step where key = j.key and subsystem = j.subsystem and name = step;
+        delete from gaia.step where key = j.key and subsystem = j.subsystem and name = the_step;
     else
         update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
-        where key = j.key and subsystem = j.subsystem and name = step;
+        where key = j.key and subsystem = j.subsystem and name = the_step;
     end if;
     perform gaia.count_steps(j.subsystem, j.key);
 end $$;

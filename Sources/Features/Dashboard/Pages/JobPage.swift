@@ -70,7 +70,8 @@ extension DashboardPages {
             throw PageError("This type is hidden for you. Use gaia job show.", status: 403)
         }
         if let name = fields["step"] {
-            let steps = StepLimit.flaw(inName: name) == nil ? try await store.steps(of: record.identity, named: name).steps : []
+            let steps =
+                StepLimit.flaw(inName: name) == nil ? try await store.steps(of: record.identity, named: name).steps : []
             guard let step = steps.first else { throw PageError("The job has no such step.", status: 404) }
             return PageResponse(step.document, type: "application/json")
         }
@@ -209,7 +210,8 @@ extension DashboardPages {
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
         return Action(
-            ReplayJob(record.identity, payload: payload, from: step, token: seenToken), in: operations, question: question)
+            ReplayJob(record.identity, payload: payload, from: step, token: seenToken), in: operations,
+            question: question)
     }
 
     func resolve() throws -> Action {

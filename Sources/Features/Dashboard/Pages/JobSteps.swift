@@ -20,7 +20,8 @@ extension DashboardPages {
         ) { step in
             [
                 "\(step.name, max: 200)", "\(step.kind.rawValue) \(target(of: step))", .state(step.state),
-                .time(step.startedAt), step.finishedAt == nil ? "\(with: step.until, { "until \($0)" })" : .time(step.finishedAt),
+                .time(step.startedAt),
+                step.finishedAt == nil ? "\(with: step.until, { "until \($0)" })" : .time(step.finishedAt),
                 result(of: step, record),
             ]
         }
@@ -40,7 +41,8 @@ extension DashboardPages {
         guard let output = step.output else { return "" }
         if settings.hides(record.type) { return .concealed }
         let whole = address("/job.json", ["id": self["id"], "step": step.name])
-        return "<code>\(output.text, max: 120)</code>\(if: output.bytes > 80, " <a href='\(whole)'>\(output.bytes) bytes</a>")"
+        return
+            "<code>\(output.text, max: 120)</code>\(if: output.bytes > 80, " <a href='\(whole)'>\(output.bytes) bytes</a>")"
     }
 
     func unreadSignals(of record: JobRecord) -> HTML {

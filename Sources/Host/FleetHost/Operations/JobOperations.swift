@@ -246,7 +246,8 @@ package struct CancelJob: FleetOperation {
 /// Runs a failed job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
-        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate), members: ["payload", "patch", "from", "token"])
+        .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate),
+        members: ["payload", "patch", "from", "token"])
     let subsystem, key: String
     let payload, patch: RawJSON?
     let from: String?
@@ -256,7 +257,9 @@ package struct ReplayJob: FleetOperation {
     ///   - patch: its members replace those of the payload.
     ///   - from: this step and all later ones run again.
     ///   - token: the job's fencing token. If the job has run since, nothing happens.
-    package init(_ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, from: String? = nil, token: Int64? = nil) {
+    package init(
+        _ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, from: String? = nil, token: Int64? = nil
+    ) {
         self.from = from
         (subsystem, key, self.payload, self.patch, self.token) = (job.subsystem, job.key, payload, patch, token)
     }

@@ -108,7 +108,9 @@ package struct ResolveJob: FleetOperation {
         }
     }
 
-    package func outcome(of _: RawJSON) -> String? { "\(step == nil ? "The job" : "A step") was resolved: \(decision)." }
+    package func outcome(of _: RawJSON) -> String? {
+        "\(step == nil ? "The job" : "A step") was resolved: \(decision)."
+    }
 }
 
 /// Ends the wait of a delayed job or a retry, or the sleep of a job. The answer is the job's record.
