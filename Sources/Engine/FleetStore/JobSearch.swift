@@ -49,7 +49,8 @@ package struct JobSearch: Sendable {
     package let wait: String?
 
     package init(
-        key: String = "", type: String = "", subject: String = "", run: String = "", state: JobState? = nil, wait: String? = nil
+        key: String = "", type: String = "", subject: String = "", run: String = "", state: JobState? = nil,
+        wait: String? = nil
     ) {
         (self.key, self.type, self.subject, self.state, self.wait) = (key, type, subject, state, wait)
         self.run = run

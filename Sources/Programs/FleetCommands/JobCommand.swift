@@ -10,7 +10,8 @@ struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve, replay or republish jobs.",
         subcommands: [
-            List.self, Show.self, Steps.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self, Replay.self, RunNow.self, Republish.self,
+            List.self, Show.self, Steps.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self,
+            Replay.self, RunNow.self, Republish.self,
         ])
 
     /// `gaia job list`
@@ -29,7 +30,11 @@ struct JobCommand: AsyncParsableCommand {
         var subject: String?
         @Option(name: .customLong("run"), help: ArgumentHelp("The run of the jobs.", valueName: "run"))
         var runName: String?
-        @Option(name: .long, help: "A state, such as running or discarded; or waiting, blocked, sleeping, awaiting-signal or awaiting-call.")
+        @Option(
+            name: .long,
+            help:
+                "A state, such as running or discarded; or waiting, blocked, sleeping, awaiting-signal or awaiting-call."
+        )
         var state: String?
         @Option(name: .long, help: "The maximum number to list.")
         var limit = 50

@@ -37,7 +37,8 @@ struct StepRepairTests {
             #expect(try await store.resolve(job, as: .retry, reason: "", step: "b") == nil)
             #expect(try await steps(ledger) == ["a succeeded"])
 
-            let answers = try await store.playAttempt("k", ["a": .start, "b": .result("8")], then: .succeed(output: "9"))
+            let answers = try await store.playAttempt(
+                "k", ["a": .start, "b": .result("8")], then: .succeed(output: "9"))
             #expect(answers == [.succeeded(output: "7"), .succeeded(output: "8")])
             let record = try await ledger.record("k")
             #expect(record.state == "succeeded" && record.attempt == 1)
@@ -48,7 +49,8 @@ struct StepRepairTests {
     func cancelled(hasSucceeded: Bool) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.playAttempt("k", ["a": .start], then: .unsure)
-            try await ledger.pool.script("insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'no')")
+            try await ledger.pool.script(
+                "insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'no')")
             let resolution: Resolution = hasSucceeded ? .succeeded(output: nil) : .retry
             #expect(try await ledger.store.resolve(job, as: resolution, reason: "", step: "a") == nil)
             #expect(try await ledger.record("k").state == "cancelled")

@@ -45,7 +45,8 @@ extension DashboardPages {
         let stepList = try await steps(of: record)
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.
-        let isLarge = (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
+        let isLarge =
+            (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
         let signals = try await signalForms(record)
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state

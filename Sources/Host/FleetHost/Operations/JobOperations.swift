@@ -162,7 +162,8 @@ package struct ListJobs: FleetOperation {
             throw Problem.badRequest("a filter cannot contain a NUL character")
         }
         let search = JobSearch(
-            key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "", state: state.flatMap { JobState(rawValue: $0) },
+            key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "",
+            state: state.flatMap { JobState(rawValue: $0) },
             wait: JobSearch.waits.first { $0 == state })
         let found: JobSearch.Answer
         do {
