@@ -79,7 +79,10 @@ struct DemoRun: Sendable {
                 stages.end("\(Terminal.grouped(jobs + jobs / 10)) messages published and confirmed")
                 try await watch(store, subsystem, stages)
                 let isCorrect = try await verify(store, subsystem)
-                if keep { try await stay(dashboard) }
+                if keep {
+                    try await startPipeline(store)
+                    try await stay(dashboard)
+                }
                 await producer.close()
                 await queue.consumer.close()
                 try await group.waitForAll()
@@ -212,6 +215,28 @@ struct DemoRun: Sendable {
         return nil
     }
 
+    /// Starts the run `nightly`, to have one to explore: one of its 42 jobs fails, and four wait for an hour.
+    private func startPipeline(_ store: FleetStore) async throws {
+        var requests: [ScheduleRequest] = []
+        @discardableResult
+        func add(_ key: String, _ parameters: some JobParameters, after: [Upstream] = [], delay: Duration = .zero) throws -> Upstream {
+            var job = try Job(parameters, key: "nightly-\(key)")
+            job.run = "nightly"
+            requests.append(ScheduleRequest(job: job, payload: try RawJSON(job.payload).text, delay: delay, after: after))
+            return Upstream(job.identity)
+        }
+        let plan = try add("plan", NoopParameters())
+        let imports = try (1...19).map { number in
+            let url = "http://127.0.0.1:\(port)/\(number == 7 ? "missing" : "health")"
+            let fetch = try add("fetch-\(number)", RequestParameters(url: url), after: [plan])
+            return try add("import-\(number)", NoopParameters(), after: [fetch], delay: .seconds(number > 15 ? 3_600 : 0))
+        }
+        let report = try add("report", NoopParameters(), after: imports)
+        let mail = try add("mail", NoopParameters(), after: [report])
+        try add("tidy", NoopParameters(), after: [Upstream(mail.job, always: true)])
+        _ = try await store.schedule(requests)
+    }
+
     /// Prints how to reach the fleet and waits for Ctrl-C.
     private func stay(_ dashboard: String) async throws {
         let exports: PrintableText = stack.environment.sorted { $0.key < $1.key }
@@ -227,6 +252,7 @@ struct DemoRun: Sendable {
             \(exports)
               ./gaia status
               ./gaia job show demo-7
+              ./gaia run show nightly
             Logs: \(fleet.logs)
             Press Ctrl-C to stop everything.
             """)

@@ -14,7 +14,7 @@ extension DashboardPages {
             (key, type) = (job.key, job.subsystem)
         }
         let search = JobSearch(
-            key: key, type: type, subject: self["subject"], state: JobState(rawValue: self["state"]),
+            key: key, type: type, subject: self["subject"], run: self["run"], state: JobState(rawValue: self["state"]),
             wait: JobSearch.waits.first { $0 == self["state"] })
         let answer = try await store.search(search, after: fields["after"], within: Self.searchTime)
         let known = try await store.knownTypes()
@@ -39,6 +39,7 @@ extension DashboardPages {
                 <label>Key starts with<input name='key' value='\(key)'></label>
                 <label>Type or subsystem<input name='type' list='types' value='\(type)'></label>
                 <label>Subject<input name='subject' value='\(search.subject)'></label>
+                <label>Run<input name='run' value='\(search.run)'></label>
                 <label>State<select name='state'><option value=''>any</option>
                 \(HTML.options(JobState.allCases.map(\.rawValue) + JobSearch.waits, selected: self["state"]))</select></label>
                 <button class='primary'>Search</button><datalist id='types'>\(HTML.options(names))</datalist></form></section>

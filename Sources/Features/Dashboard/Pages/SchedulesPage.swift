@@ -49,6 +49,7 @@ extension DashboardPages {
         // The id changes with each job, so a form that is sent twice creates one job.
         let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
         let run = button("Run now", "run schedule", ["schedule": name, "run": id], isPrimary: true)
+        let runs: HTML = "<a class='button' href='\(address("/runs", ["prefix": "cron/\(name)/"]))'>Show runs</a>"
         let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
         let shown = ScheduleView(schedule, in: operations).facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
@@ -59,7 +60,7 @@ extension DashboardPages {
         return WebPage(
             title: "Schedule", menu: "/schedules", refresh: 5,
             content: """
-                <header><h1>\(name, max: 200)</h1><div>\(pauseButton(schedule))\(run)</div></header>
+                <header><h1>\(name, max: 200)</h1><div>\(runs)\(pauseButton(schedule))\(run)</div></header>
                 \(HTML.section("Schedule", facts))\(HTML.section("Latest skipped ticks", skipped))
                 """)
     }
