@@ -219,17 +219,21 @@ struct DemoRun: Sendable {
     private func startPipeline(_ store: FleetStore) async throws {
         var requests: [ScheduleRequest] = []
         @discardableResult
-        func add(_ key: String, _ parameters: some JobParameters, after: [Upstream] = [], delay: Duration = .zero) throws -> Upstream {
+        func add(_ key: String, _ parameters: some JobParameters, after: [Upstream] = [], delay: Duration = .zero)
+            throws -> Upstream
+        {
             var job = try Job(parameters, key: "nightly-\(key)")
             job.run = "nightly"
-            requests.append(ScheduleRequest(job: job, payload: try RawJSON(job.payload).text, delay: delay, after: after))
+            requests.append(
+                ScheduleRequest(job: job, payload: try RawJSON(job.payload).text, delay: delay, after: after))
             return Upstream(job.identity)
         }
         let plan = try add("plan", NoopParameters())
         let imports = try (1...19).map { number in
             let url = "http://127.0.0.1:\(port)/\(number == 7 ? "missing" : "health")"
             let fetch = try add("fetch-\(number)", RequestParameters(url: url), after: [plan])
-            return try add("import-\(number)", NoopParameters(), after: [fetch], delay: .seconds(number > 15 ? 3_600 : 0))
+            return try add(
+                "import-\(number)", NoopParameters(), after: [fetch], delay: .seconds(number > 15 ? 3_600 : 0))
         }
         let report = try add("report", NoopParameters(), after: imports)
         let mail = try add("mail", NoopParameters(), after: [report])

@@ -7,7 +7,8 @@ import Testing
 @Suite("The tree of a run")
 struct RunTreeTests {
     private func job(
-        _ key: String, _ state: String = "succeeded", after: [String] = [], parent: String? = nil, isCalled: Bool = false,
+        _ key: String, _ state: String = "succeeded", after: [String] = [], parent: String? = nil,
+        isCalled: Bool = false,
         isCleanup: Bool = false
     ) -> RunJob {
         func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: "a", key: key) }

@@ -12,17 +12,22 @@ struct RunCommandTests {
 
     /// Runs `gaia run …`.
     @discardableResult
-    private func run(_ environment: [String: String], _ arguments: String..., status: Int32 = 0) async throws -> String {
+    private func run(_ environment: [String: String], _ arguments: String..., status: Int32 = 0) async throws -> String
+    {
         let run = try await Program.run(try Program.gaia, ["run"] + arguments, environment: environment)
         #expect(run.status == .exited(status), "\(arguments): \(run.output)")
         return run.output
     }
 
     private func wait(_ fleet: TestFleet, _ name: String, toBe state: RunSummary.State) async throws {
-        try await eventually("\(name) to be \(state)") { try await fleet.store.run(named: name)?.summary.state == state }
+        try await eventually("\(name) to be \(state)") {
+            try await fleet.store.run(named: name)?.summary.state == state
+        }
     }
 
-    private func add(_ key: String, _ text: String, to name: String, after: [Upstream] = [], _ fleet: TestFleet) async throws {
+    private func add(_ key: String, _ text: String, to name: String, after: [Upstream] = [], _ fleet: TestFleet)
+        async throws
+    {
         var job = try Job(Work(text), key: key)
         job.run = name
         _ = try await fleet.store.schedule([
@@ -44,8 +49,10 @@ struct RunCommandTests {
             switch work.text {
             case "plan":
                 try await context.enqueue([Job(Work("report"), key: "report")], after: [Upstream(context.identity)])
-                try await context.enqueue([Job(Work("tidy"), key: "tidy")], after: [Upstream("test/report", always: true)])
-                try await context.enqueue((1...39).map { try Job(Work("part"), key: "part-\($0)") }, before: "test/report")
+                try await context.enqueue(
+                    [Job(Work("tidy"), key: "tidy")], after: [Upstream("test/report", always: true)])
+                try await context.enqueue(
+                    (1...39).map { try Job(Work("part"), key: "part-\($0)") }, before: "test/report")
             case "part": try await gate.pass()
             case "tidy": #expect(recorder.runs.filter { $0.end == nil }.map(\.context.key) == ["tidy"])
             default: break
@@ -57,7 +64,8 @@ struct RunCommandTests {
             #expect(try await run(local, "list").contains("no runs found"))
             try await fleet.store.put(
                 CronSchedule(
-                    name: "nightly", expression: CronExpression("@yearly"), type: Work.type, payload: #"{"text":"plan"}"#))
+                    name: "nightly", expression: CronExpression("@yearly"), type: Work.type,
+                    payload: #"{"text":"plan"}"#))
             try await fleet.store.pool.script("update gaia.cron set next_at = date_trunc('year', now(), 'UTC')")
             let runs = try await recorder.wait(for: "a part") { $0.contains { $0.work.text == "part" } }
             let name = runs[0].context.key
@@ -84,7 +92,8 @@ struct RunCommandTests {
             #expect(json["run"]?["counts"]?["succeeded"]?.text == "42" && json["failures"]?.elements?.isEmpty == true)
             #expect(recorder.runs(of: name).count == 1 && recorder.runs(of: "report").count == 1)
             let actions = try await fleet.store.actions(on: name, atMost: 10).reversed()
-            #expect(actions.map(\.verb) == ["retry run", "cancel run", "retry run"] && actions.first?.outcome == "Refused.")
+            #expect(
+                actions.map(\.verb) == ["retry run", "cancel run", "retry run"] && actions.first?.outcome == "Refused.")
         }
     }
 
@@ -101,6 +110,7 @@ struct RunCommandTests {
             #expect(try await run(local, "cancel", "early", "--all").contains("has no job of this run"))
             #expect(try await run(local, "show", "early").contains("with its clean-up"))
             #expect(try await run(local, "retry", "early").contains("no longer cancelled"))
+            try await run(local, "show", "early", status: 66)
         }
     }
 
@@ -119,7 +129,8 @@ struct RunCommandTests {
             #expect(try await send(producer, "/v1/jobs", own).status == 202)
             let user = HTTPFleet.jwt("mina", "enqueue:*", "read:*", "cancel:*")
             for token in [producer, user] {
-                for (path, body) in [("/v1/runs", nil), (path, nil), (path + "/cancel", "{}"), (path + "/retry", "{}")] {
+                for (path, body) in [("/v1/runs", nil), (path, nil), (path + "/cancel", "{}"), (path + "/retry", "{}")]
+                {
                     #expect(try await send(token, path, body).isProblem(403, "lacks the grant"), "\(path)")
                 }
             }
