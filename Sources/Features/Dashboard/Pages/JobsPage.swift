@@ -55,6 +55,7 @@ extension DashboardPages {
         case .keys: return "Searched \(part) keys with this start."
         case .discarded: return "Searched \(part) failed jobs by key, except those that were dropped or resolved."
         case .scheduled: return "Searched \(part) jobs that wait for a time or for other jobs, by key."
+        case .run: return "Searched \(part) jobs of the run, the oldest first."
         case .blocked: return "Searched \(part) blocked jobs by key."
         case .table:
             guard let share = answer.share else { return "Searched the ledger to its end." }
