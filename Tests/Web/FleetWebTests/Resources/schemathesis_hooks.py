@@ -72,6 +72,7 @@ def filter_failure(context, failure, case, response):
         return False
     # The name and the key of a signal count bytes.
     if case.path.endswith("/signals") and response.status_code == 422 and "200 bytes" in response.text:
+        return False
     # The name of a run counts bytes, and must be printable.
     if response.status_code in (400, 422) and "the name of a run must be" in response.text:
         return False
