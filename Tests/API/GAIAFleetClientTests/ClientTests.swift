@@ -69,6 +69,27 @@ struct ClientTests {
         }
     }
 
+    @Test("With only a producer's permissions, it sends signals, also before their job")
+    func signals() async throws {
+        let definition = Work.definition(recorder) { _, context in
+            let name = try await context.signal("name", as: String.self)
+            return name + (try await context.signal("go", as: RawJSON.self).text)
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [definition]) { fleet in
+            try await RestrictedUsers.use(fleet.place, subsystems: ["test"]) { users in
+                try await client(try users.amqp(.producer)).withConnection { client in
+                    for _ in 1...2 { try await client.signal("name", to: identity("k"), payload: "ada ") }
+                    let handle = try await client.send(work(""), key: "k")
+                    try await handle.signal("go")
+                    #expect(try await handle.value(within: testTimeout).text == "ada null")
+                    guard case .rejected(_, "job_ended", _)? = try await thrown({ try await handle.signal("late") }),
+                        case .invalid? = try await thrown({ try await handle.signal("a/b") })
+                    else { throw WaitTimeout("the signals were not refused") }
+                }
+            }
+        }
+    }
+
     @Test("It adds a schedule with the options of its jobs, and refuses options that cannot apply")
     func schedule() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in

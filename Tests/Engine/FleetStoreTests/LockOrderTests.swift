@@ -63,6 +63,7 @@ struct LockOrderTests {
     /// The statements of a worker: claim, park, report, complete, answer.
     private static func work(_ store: FleetStore, _ owner: WorkerEpoch, _ seed: UInt64) async throws {
         var random = SplitMix64(seed: seed).split("worker")
+        let steps = StepStore(store)
         for _ in 0..<rounds {
             let requests = some(&random).map { Ledger.request($0, replyTo: random.pick([nil, "r1", "r2"])) }
             let answers = try await store.claim(requests, by: owner)
@@ -71,9 +72,16 @@ struct LockOrderTests {
             }.shuffled(using: &random)
             if let first = owned.first { _ = try await store.runAlone(first.identity, token: first.token) }
             try await store.note(owned.map { ($0.identity, $0.token, JobProgress(0.5, nil)) })
+            let writes: [StepWrite] = [.record(output: "1", took: .zero), .sleep(.zero), .signal("go", within: .milliseconds(1))]
+            try await withThrowingDiscardingTaskGroup { group in
+                for (identity, token) in owned {
+                    let write = random.pick(writes)
+                    group.addTask { _ = try await steps.write(write, step: "s\(token)", of: ClaimID(identity, token: token)) }
+                }
+            }
             let completions = owned.map { identity, token in
                 let settlement: Settlement = random.pick([
-                    .succeed(output: "1"), .handBack, .snooze(delay: .zero),
+                    .succeed(output: "1"), .handBack, .snooze(delay: .zero), .suspend,
                     .retry(JobFailure(.transient, code: "t", message: ""), delay: .zero, spendsAttempt: false),
                     .discard(JobFailure(.permanent, code: "t", message: "")),
                     .markIndeterminate(JobFailure(.unsafe, code: "t", message: "")),
@@ -105,6 +113,12 @@ struct LockOrderTests {
             let due = try await store.normalise(found.deliveries.shuffled(using: &random), term: term)
             try await store.staged(due.shuffled(using: &random), term: term)
             let names = some(&random)
+            do {
+                try await store.signal(JobSignal("go", to: Ledger.identity(names[0]), key: "\(round)"))
+            } catch let refusal as SignalRefusal {
+                #expect(refusal.reason == .ended || refusal.reason == .busy)
+            }
+            #expect(try await store.followWakes(atMost: 100, term: term).failure == nil)
             switch round % 14 {
             case 0:
                 _ = try await store.schedule(

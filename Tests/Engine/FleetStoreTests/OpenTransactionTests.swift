@@ -39,7 +39,7 @@ struct OpenTransactionTests {
             "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
             "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))",
             "gaia.limit_close(key, '1 hour')", "gaia.limit_open(key)", "gaia.limit_remove(key)",
-            "gaia.limit_set(key, 5)",
+            "gaia.limit_set(key, 5)", "case when key !~ '^(failed|old|free)' then gaia.signal('test/' || key, 'go') end",
         ])
     func duties(call: String) async throws {
         try await Ledger.with { ledger in
@@ -70,6 +70,25 @@ struct OpenTransactionTests {
             // Nothing was dropped.
             try await Self.lead(ledger.store, ending: worker)
             #expect(try await ledger.lines("select key from gaia.job where state in ('scheduled', 'discarded')") == [])
+        }
+    }
+
+    @Test("No duty waits for a transaction that has recorded a step, and a wake-up of its job is not lost")
+    func recordedStep() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            let claim = try await ledger.own("k", by: worker)
+            let wait = StepWrite.signal("go", within: nil)
+            let id = ClaimID(Ledger.identity("k"), token: claim.token)
+            #expect(try await StepStore(ledger.store).write(wait, step: "wait", of: id) == .waiting)
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select gaia.record_step('test/k', \(claim.token), 'book')")
+                #expect(try await ledger.store.signal(JobSignal("go", to: id.identity)) == .sent)
+                try await Self.lead(ledger.store, ending: worker)
+                try await application.script("commit")
+            }
+            try await Self.lead(ledger.store, ending: worker)
+            #expect(try await ledger.lines("select state from gaia.step") == ["succeeded", "succeeded"])
         }
     }
 
@@ -109,6 +128,8 @@ struct OpenTransactionTests {
             }
             _ = try await store.retain(pages: 0..<100, Retention(), term: term)
             _ = try await store.retainRest(Retention(), term: term)
+            _ = try await store.retainSignals(Retention(), term: term)
+            _ = try await store.followWakes(atMost: 10, term: term)
             _ = try await store.timedClaims(term: term)
             _ = try await store.cancelWaiting(term: term, atMost: 1)
             _ = try await store.published(store.dueResults(atMost: 1, term: term).map { ($0, nil) }, term: term)

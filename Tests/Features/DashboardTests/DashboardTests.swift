@@ -88,6 +88,26 @@ struct DashboardTests {
         }
     }
 
+    @Test("An operator sends each signal that a job waits for")
+    func signals() async throws {
+        let definition = Work.definition(Recorder()) { _, context in
+            let first = try await context.signal("vote", as: RawJSON.self, step: "first").text
+            return first + (try await context.signal("vote", as: RawJSON.self, step: "second").text)
+        }
+        try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
+            try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.open("/job?id=test/k", showing: "Payload of 'vote'")
+                for (number, payload) in [(1, "1.10"), (2, "[2]")] {
+                    try await visitor.wait("$('[name=key]')?.value.startsWith('page-\(number)-')")
+                    try await visitor.fill("json", payload)
+                    try await visitor.act("Send signal", "The signal 'vote' was sent")
+                }
+            }
+            #expect(try await web.fleet.mailbox.result(of: "k").output?["text"]?.string == "1.10[2]")
+        }
+    }
+
     private func overview(_ visitor: Visitor, _ fleet: TestFleet) async throws {
         #expect(try await visitor.value("location.hash + document.cookie") == "")
         try await visitor.sees("worker-2")

@@ -1,6 +1,7 @@
 import AllFeatures
 import FleetBroker
 import FleetHost
+import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
@@ -53,6 +54,31 @@ struct RolesTests {
         }
     }
 
+    @Test("An application can signal and record steps without any right on tables, and the fleet's roles do the rest")
+    func steps() async throws {
+        try await LedgerRoles.use { roles in
+            // The monitor's role stands in for that of an application.
+            try await roles.administer(
+                """
+                revoke \(roles[.reader]) from \(roles[.monitor]);
+                grant usage on schema gaia to \(roles[.monitor]);
+                grant execute on function gaia.signal, gaia.record_step to \(roles[.monitor]);
+                """)
+            let (application, database) = (try roles.database(.monitor), try roles.database(.worker))
+            try await withPool(database) { pool in
+                let ledger = Ledger(store: FleetStore(pool: pool), pool: pool, configuration: database)
+                let claim = try await ledger.own("k", by: ledger.worker())
+                let (steps, id) = (StepStore(ledger.store), ClaimID(Ledger.identity("k"), token: claim.token))
+                #expect(try await steps.write(.signal("go", within: nil), step: "wait", of: id) == .waiting)
+                let calls = "select gaia.signal('test/k', 'go'), gaia.record_step('test/k', \(claim.token), 'book')"
+                #expect(try await !isRefused(Self.writable + calls, application))
+                #expect(try await isRefused("select from gaia.signal", application))
+                _ = try await ledger.store.followWakes(atMost: 10, term: ledger.store.beginTerm(name: "d"))
+                #expect(try await steps.finishedSteps(of: id.identity).count == 2)
+            }
+        }
+    }
+
     @Test(
         "Only the owner can change the schema",
         arguments: LedgerRoles.Part.allCases.filter { ![.owner, .runtime, .reader].contains($0) })
@@ -76,7 +102,8 @@ struct RolesTests {
             for sql in [
                 "insert into gaia.pause (scope, reason) values ('api', '')", "delete from gaia.worker",
                 "update gaia.leader set term = 1", "select gaia.cancel('api', 'k')",
-                "select nextval('gaia.lock_number')",
+                "select nextval('gaia.lock_number')", "select gaia.signal('api/k', 'go')",
+                "select gaia.record_step('api/k', 1, 'book')", "select gaia.cancel_run('nightly')",
             ] {
                 #expect(
                     try await isRefused(Self.writable + sql, monitor), "\(sql)")
