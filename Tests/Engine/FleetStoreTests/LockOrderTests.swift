@@ -72,11 +72,15 @@ struct LockOrderTests {
             }.shuffled(using: &random)
             if let first = owned.first { _ = try await store.runAlone(first.identity, token: first.token) }
             try await store.note(owned.map { ($0.identity, $0.token, JobProgress(0.5, nil)) })
-            let writes: [StepWrite] = [.record(output: "1", took: .zero), .sleep(.zero), .signal("go", within: .milliseconds(1))]
+            let writes: [StepWrite] = [
+                .record(output: "1", took: .zero), .sleep(.zero), .signal("go", within: .milliseconds(1)),
+            ]
             try await withThrowingDiscardingTaskGroup { group in
                 for (identity, token) in owned {
                     let write = random.pick(writes)
-                    group.addTask { _ = try await steps.write(write, step: "s\(token)", of: ClaimID(identity, token: token)) }
+                    group.addTask {
+                        _ = try await steps.write(write, step: "s\(token)", of: ClaimID(identity, token: token))
+                    }
                 }
             }
             let completions = owned.map { identity, token in

@@ -39,7 +39,8 @@ struct OpenTransactionTests {
             "gaia.enqueue_after('[\"test/good\"]', 'test.do.v1', '{}', 'new-' || key)",
             "gaia.lock_check(key, gaia.lock_try(key, 'shop', '1 hour'))",
             "gaia.limit_close(key, '1 hour')", "gaia.limit_open(key)", "gaia.limit_remove(key)",
-            "gaia.limit_set(key, 5)", "case when key !~ '^(failed|old|free)' then gaia.signal('test/' || key, 'go') end",
+            "gaia.limit_set(key, 5)",
+            "case when key !~ '^(failed|old|free)' then gaia.signal('test/' || key, 'go') end",
         ])
     func duties(call: String) async throws {
         try await Ledger.with { ledger in

@@ -81,7 +81,9 @@ struct SignalTests {
             let claim = try await bench.own("k")
             #expect(try await bench.send("go", to: "k", #"{"a":1,"b":2}"#) == "sent")
             #expect(
-                try await bench.ledger.lines(#"select gaia.signal('test/k', 'go', '{"b": 2, "a": 1}')"#) == ["duplicate"]
+                try await bench.ledger.lines(#"select gaia.signal('test/k', 'go', '{"b": 2, "a": 1}')"#) == [
+                    "duplicate"
+                ]
             )
             #expect(try await bench.send("go", to: "k", "2") == "key_conflict")
             #expect(try await bench.send("stop", to: "k", key: "go") == "key_conflict")
@@ -235,7 +237,8 @@ struct SignalTests {
             try await bench.erase("zoe")
             #expect(try await bench.secrets() == [])
             try await bench.wake()
-            #expect(try await bench.ledger.lines("select state from gaia.step order by key") == ["succeeded", "failed"])
+            #expect(
+                try await bench.ledger.lines("select state from gaia.step order by key") == ["succeeded", "failed"])
             #expect(try #require(try await bench.ledger.scheduledJob("second")).due <= 0)
         }
     }

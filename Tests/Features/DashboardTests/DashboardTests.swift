@@ -96,6 +96,7 @@ struct DashboardTests {
         }
         try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
             try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            try await eventually("the job to wait") { try await web.fleet.job("k")?.state == "scheduled" }
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/job?id=test/k", showing: "Payload of 'vote'")
                 for (number, payload) in [(1, "1.10"), (2, "[2]")] {
