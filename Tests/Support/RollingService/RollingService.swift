@@ -5,7 +5,8 @@ import GAIAFleet
 enum RollingService {
     static func main() async {
         await FleetService.run("rolling-service") { settings, logger in
-            let definitions = CommandLine.arguments.last == "new" ? newRelease : oldRelease
+            let releases = ["new": newRelease, "old-steps": [Pipeline.oldRelease], "new-steps": [Pipeline.newRelease]]
+            let definitions = releases[CommandLine.arguments.last ?? ""] ?? oldRelease
             return [try Worker(settings, definitions: definitions, logger: logger)]
         }
     }

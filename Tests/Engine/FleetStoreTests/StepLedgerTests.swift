@@ -1,0 +1,267 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import TestSupport
+import Testing
+
+/// Each test takes the parts of the worker and the leader itself, so it decides the order of their statements.
+@Suite("Steps and waits, in the ledger", .timeLimit(.minutes(30)))
+struct StepLedgerTests {
+    private struct Attempt {
+        let ledger: Ledger
+        let key: String
+        let ownership: Ownership
+
+        init(_ request: ClaimRequest, in ledger: Ledger, by worker: WorkerEpoch? = nil) async throws {
+            let owner = if let worker { worker } else { try await ledger.worker() }
+            let answer = try await ledger.claim(request, by: owner)
+            (self.ledger, key) = (ledger, request.job.key)
+            ownership = try #require(answer.ownership, "\(answer)")
+        }
+
+        init(_ key: String, in ledger: Ledger, by worker: WorkerEpoch? = nil) async throws {
+            try await self.init(Ledger.request(key), in: ledger, by: worker)
+        }
+
+        /// Claims the child of a call. The leader would normalise its payload first.
+        static func child(_ key: String, in ledger: Ledger, number: Int = 2) async throws -> Attempt {
+            let payload = #"{"n":\#(number)}"#
+            try await ledger.pool.script(
+                """
+                update gaia.job set payload = '\(payload)', payload_hash = sha256('\(payload)'), attempts_max = 5
+                where key = '\(key)'
+                """)
+            return try await Attempt(Ledger.request(key, payload: payload), in: ledger)
+        }
+
+        @discardableResult
+        func write(_ name: String, _ write: StepWrite) async throws -> StepAnswer {
+            let claim = ClaimID(Ledger.identity(key), token: ownership.token)
+            return try await StepStore(ledger.store).write(write, step: name, of: claim)
+        }
+
+        /// Why the write is refused; empty if it is not.
+        func refusal(_ name: String, _ write: StepWrite) async throws -> String {
+            if case .invalid(let reason) = try await self.write(name, write) { reason } else { "" }
+        }
+
+        func end(_ settlement: Settlement = .suspend) async throws {
+            #expect(try await ledger.complete(key, ownership, settlement) != .fenced)
+        }
+    }
+
+    private static func record(_ output: String) -> StepWrite { .record(output: output, took: .zero) }
+
+    private static func call(_ number: Int = 2, key: String? = nil) -> StepWrite {
+        let member = key.map { #","key":"\#($0)""# } ?? ""
+        return .call(document: #"{"type":"test.do.v1","payload":{"n":\#(number)}\#(member)}"#)
+    }
+
+    /// Does the leader's work. Returns in how many hours the job and its scheduled row are due; "never" for more than a year.
+    private static func due(_ key: String, in ledger: Ledger) async throws -> String {
+        try await ledger.pool.script("select gaia.follow_wakes(100)")
+        return try await ledger.lines(
+            """
+            select case when j.not_before > now() + '1 year' then 'never'
+                else round(extract(epoch from j.not_before - now()) / 3600)::text end
+            from gaia.job j join gaia.scheduled_job s using (subsystem, key)
+            where key = '\(key)' and state = 'scheduled' and s.due_at - j.not_before between '0' and '1 ms'
+            """
+        ).joined()
+    }
+
+    private static func signal(_ payload: Int, in ledger: Ledger) async throws {
+        try await ledger.pool.script("select gaia.signal('test/k', 'go', '\(payload)', 's\(payload)')")
+    }
+
+    @Test("Only the owner records a step, and the next claim says that there are steps")
+    func fencing() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            let first = try await Attempt("k", in: ledger, by: worker)
+            #expect(!first.ownership.hasSteps)
+            for _ in 1...2 { #expect(try await first.write("a", Self.record("1")) == .succeeded(output: "1")) }
+            #expect(try await first.write("a", Self.record("2")) == .repeated(output: "1"))
+            _ = try await ledger.store.beginEpoch(worker: worker.worker, lease: .seconds(60))
+            #expect(try await first.write("b", .start) == .stale)
+
+            let second = try await Attempt("k", in: ledger)
+            #expect(second.ownership.hasSteps)
+            for write in [Self.record("2"), .start, .forget, .sleep(.zero), Self.call()] {
+                #expect(try await first.write("b", write) == .stale)
+            }
+            #expect(try await second.write("a", Self.record("3")) == .succeeded(output: "1"))
+            let steps = try await StepStore(ledger.store).finishedSteps(of: Ledger.identity("k"))
+            #expect(steps.values.map(\.answer) == [.succeeded(output: "1")])
+        }
+    }
+
+    @Test("A step beyond a limit, or of another kind, is refused with its name")
+    func limits() async throws {
+        try await Ledger.with { ledger in
+            let limits = [StepLimit.steps, StepLimit.outputBytes, StepLimit.totalBytes, StepLimit.signals]
+            #expect(
+                try await ledger.lines("select gaia.step_limits()::text") == [
+                    "(\(limits.map(String.init).joined(separator: ",")),\(StepLimit.callDepth))"
+                ])
+            let attempt = try await Attempt("k", in: ledger)
+            try await attempt.write("begun", .start)
+            let large = Self.record(String(repeating: "1", count: StepLimit.outputBytes + 1))
+            #expect(try await attempt.refusal("a", large).hasPrefix("the step 'a' has a result of"))
+            #expect(try await attempt.refusal("begun", .sleep(.zero)).contains("give it another name"))
+            for time in [Duration.seconds(-1), .days(4_000)] {
+                #expect(try await attempt.refusal("a", .sleep(time)).contains("0 to 10 years"))
+            }
+            try await ledger.pool.script("update gaia.job set step_bytes = \(StepLimit.totalBytes)")
+            #expect(try await attempt.refusal("a", Self.record("1")).contains("results of a job"))
+            try await ledger.pool.script("update gaia.job set steps = \(StepLimit.steps), repeatable = false")
+            #expect(try await attempt.refusal("a", .start).contains("10000 steps"))
+            #expect(try await attempt.refusal("a", .sleep(.zero)).contains("not repeatable"))
+            #expect(try await attempt.write("begun", Self.record("1")) == .succeeded(output: "1"))
+        }
+    }
+
+    @Test("A job is due when its first wait is over, uses no attempt, and does not start for a repeat of its message")
+    func sleeps() async throws {
+        try await Ledger.with { ledger in
+            let first = try await Attempt("k", in: ledger)
+            #expect(try await first.write("none", .sleep(.zero)) == .succeeded(output: "null"))
+            #expect(try await first.write("long", .sleep(.hours(9))) == .waiting)
+            #expect(try await first.write("short", .signal("go", within: .hours(2))) == .waiting)
+            try await first.end()
+            #expect(try await ledger.claim(Ledger.request("k"), by: ledger.worker()).word == "parked")
+            #expect(try await Self.due("k", in: ledger) == "2")
+
+            try await ledger.passTime(of: "k", hours: 3)
+            try await ledger.pool.script("update gaia.step set until = until - interval '3 hours'")
+            try await Self.signal(1, in: ledger)
+            let second = try await Attempt("k", in: ledger)
+            #expect(second.ownership.attempt == 1)
+            #expect(try await second.write("short", .signal("go", within: .hours(2))) == .timedOut)
+            #expect(try await second.write("long", .sleep(.hours(9))) == .waiting)
+            try await second.end()
+            #expect(try await Self.due("k", in: ledger) == "6")
+            #expect(try await ledger.record("k").errors == "[]")
+        }
+    }
+
+    @Test("A signal wakes its job whenever it commits", arguments: ["before", "followed before", "after"])
+    func signalRace(moment: String) async throws {
+        try await Ledger.with { ledger in
+            let first = try await Attempt("k", in: ledger)
+            #expect(try await first.write("a", .signal("go", within: nil)) == .waiting)
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select gaia.signal('test/k', 'go', '1')")
+                if moment != "after" { try await application.script("commit") }
+                if moment == "followed before" { _ = try await Self.due("k", in: ledger) }
+                try await first.end()
+                guard moment == "after" else { return }
+                #expect(try await Self.due("k", in: ledger) == "never")
+                try await application.script("commit")
+            }
+            #expect(try await Self.due("k", in: ledger) == "0")
+            let second = try await Attempt("k", in: ledger)
+            #expect(try await second.write("a", .signal("go", within: nil)) == .succeeded(output: "1"))
+        }
+    }
+
+    @Test("Signals that came before the job are read in order, each by one step")
+    func earlySignals() async throws {
+        try await Ledger.with { ledger in
+            for payload in [2, 1, 2] { try await Self.signal(payload, in: ledger) }
+            _ = try await Self.due("k", in: ledger)
+            let attempt = try await Attempt("k", in: ledger)
+            var answers: [StepAnswer] = []
+            for name in ["a", "b", "c"] { answers.append(try await attempt.write(name, .signal("go", within: nil))) }
+            #expect(answers == [.succeeded(output: "2"), .succeeded(output: "1"), .waiting])
+        }
+    }
+
+    @Test("The end of a child wakes its caller whenever it commits", arguments: ["before", "followed before", "after"])
+    func childRace(moment: String) async throws {
+        try await Ledger.with { ledger in
+            let first = try await Attempt("k", in: ledger)
+            for _ in 1...2 { #expect(try await first.write("a", Self.call()) == .waiting) }
+            let child = try await Attempt.child("test/k/a", in: ledger)
+            if moment != "after" { try await child.end(.succeed(output: "7")) }
+            if moment == "followed before" { _ = try await Self.due("k", in: ledger) }
+            try await first.end()
+            if moment == "after" {
+                #expect(try await Self.due("k", in: ledger) == "never")
+                try await child.end(.succeed(output: "7"))
+            }
+            #expect(try await Self.due("k", in: ledger) == "0")
+            #expect(try await Attempt("k", in: ledger).write("a", Self.call()) == .succeeded(output: "7"))
+        }
+    }
+
+    @Test("A call gets the error of a child that is cancelled")
+    func failedChild() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await Attempt("k", in: ledger)
+            try await attempt.write("a", Self.call(key: "child"))
+            _ = try await ledger.store.cancel(Ledger.identity("child"), reason: "never mind")
+            let answer = "\(try await attempt.write("a", Self.call(key: "child")))"
+            #expect(answer.hasPrefix("failed") && answer.contains("never mind"), "\(answer)")
+        }
+    }
+
+    @Test("A job cannot call itself or its caller")
+    func cycles() async throws {
+        try await Ledger.with { ledger in
+            let parent = try await Attempt("k", in: ledger)
+            #expect(try await parent.refusal("a", Self.call(1)).contains("calls itself"))
+            #expect(try await parent.refusal("a", Self.call(1, key: "k")).contains("test/k is this job or waits"))
+            try await parent.write("a", Self.call(key: "child"))
+            let child = try await Attempt.child("child", in: ledger)
+            #expect(try await child.refusal("b", Self.call(1, key: "k")).contains("test/k is this job or waits"))
+            #expect(try await ledger.lines("select key from gaia.job order by 1") == ["child", "k"])
+        }
+    }
+
+    @Test("A job that waits is due at its deadline")
+    func deadline() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await Attempt(Ledger.request("k", deadline: .hours(3)), in: ledger)
+            try await attempt.write("a", .signal("go", within: nil))
+            try await attempt.end()
+            #expect(try await Self.due("k", in: ledger) == "3")
+        }
+    }
+
+    @Test("A job can be cancelled while it waits, or just before")
+    func cancel() async throws {
+        try await Ledger.with { ledger in
+            for key in ["before", "after"] {
+                let attempt = try await Attempt(key, in: ledger)
+                try await attempt.write("a", .sleep(.days(1)))
+                if key == "before" { _ = try await ledger.store.cancel(Ledger.identity(key), reason: "no") }
+                try await attempt.end()
+            }
+            #expect(try await ledger.store.cancel(Ledger.identity("after"), reason: "no") == .cancelled)
+            #expect(try await ledger.claim(Ledger.request("before"), by: ledger.worker()).word == "ended as cancelled")
+        }
+    }
+
+    @Test("A lost worker makes a job indeterminate only inside an at-most-once step, even if the job was cancelled")
+    func lostWorker() async throws {
+        try await Ledger.with { ledger in
+            let worker = try await ledger.worker()
+            let ends: [String: StepWrite] = ["recorded": Self.record("1"), "forgotten": .forget]
+            for key in ["recorded", "forgotten", "begun", "cancelled"] {
+                let attempt = try await Attempt(key, in: ledger, by: worker)
+                for _ in 1...2 { #expect(try await attempt.write("charge", .start) == .started) }
+                if let end = ends[key] { for _ in 1...2 { try await attempt.write("charge", end) } }
+            }
+            _ = try await ledger.store.cancel(Ledger.identity("cancelled"), reason: "no")
+            let next = try await ledger.store.beginEpoch(worker: worker.worker, lease: .seconds(60))
+            for key in ends.keys { try await ledger.own(key, by: next) }
+            for key in ["begun", "cancelled"] {
+                #expect(try await ledger.claim(Ledger.request(key), by: next).word == "ended as indeterminate")
+                let errors = try await ledger.record(key).errors
+                #expect(errors.contains("step.indeterminate") && errors.contains("'charge'"))
+            }
+        }
+    }
+}
