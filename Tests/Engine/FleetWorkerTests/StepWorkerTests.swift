@@ -198,7 +198,7 @@ struct StepWorkerTests {
         }
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.addDispatcher(subsystems: ["roll"])
-            let path = try Program.path("RollingService")
+            let path = try Program.path("rolling-service")
             let old = try Program.start(path, ["old-steps"], environment: fleet.place.environment)
             defer { try? old.signal(SIGKILL) }
             #expect(try await old.awaitOutput(containing: " serves ", within: testTimeout))

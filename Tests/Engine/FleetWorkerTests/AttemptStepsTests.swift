@@ -1,4 +1,5 @@
 import FleetModel
+import FleetTestKit
 import Synchronization
 import TestSupport
 import Testing
