@@ -16,6 +16,7 @@ extension Worker {
             ("claimed", done.claimed), ("succeeded", done.succeeded), ("retried", done.retried),
             ("discarded", done.discarded), ("fenced", done.fenced), ("repeated", done.repeats),
             ("parked", done.parked), ("rejected", done.rejected), ("conflict", done.conflicts),
+            ("suspended", done.suspended),
         ].map { what, count in
             MetricSample(
                 "gaia_worker_jobs_total", .counter, help: "Jobs and deliveries of this worker, by outcome.",
