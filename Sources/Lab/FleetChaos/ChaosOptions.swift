@@ -32,6 +32,9 @@ package struct ChaosOptions: Sendable {
         faults.filter { $0.needsCluster == nil || $0.needsCluster == (nodes > 1) }
     }
 
+    /// The number of pipelines, which come on top of the jobs.
+    var pipelines: Int { jobs / 40 }
+
     /// The workers' lease. It is short, so that many leases end during a run.
     static let lease: Duration = .seconds(5)
     /// The lease of the worker for ``ProbeJobs``. It outlasts a switch of the database on a slow machine.

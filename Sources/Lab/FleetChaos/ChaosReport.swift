@@ -60,9 +60,9 @@ package struct ChaosReport: Sendable {
         func journal(_ outcome: JournalEntry.Outcome) -> Int {
             evidence.journal.filter { $0.outcome == outcome }.count
         }
-        let jobs = evidence.ledger.filter { !ProbeJobs.isProbe($0.key) }
+        let jobs = evidence.ledger.filter { !ProbeJobs.isProbe($0.key) && !Pipeline.has($0.key) }
         let states = Dictionary(grouping: jobs.values, by: \.state).mapValues(\.count)
-        let effects = evidence.effects.filter { $0.step == .effect && $0.isAccepted }
+        let effects = evidence.effects.filter { $0.step == .effect && $0.isAccepted && $0.stepName == nil }
         let acknowledged = Set(evidence.journal.filter { $0.outcome == .ok }.map(\.key))
         var counts = [
             Count(name: "enqueues confirmed", value: journal(.ok)),
@@ -118,7 +118,32 @@ package struct ChaosReport: Sendable {
             Count(name: "most descriptors of a process", value: evidence.footprint.most(\.descriptors)),
             Count(name: "most threads of a process", value: evidence.footprint.most(\.threads)),
         ]
-        return counts
+        return counts + countPipelines(evidence)
+    }
+
+    private static func countPipelines(_ evidence: Evidence) -> [Count] {
+        func finished(_ kind: String) -> Int { evidence.steps.count { $0.kind == kind && $0.state == "succeeded" } }
+        let pipelines = evidence.pipelines
+        let effects = evidence.effects.filter(\.isAccepted).compactMap { effect in
+            effect.stepName.map { "\(effect.key)/\($0)" }
+        }
+        return [
+            Count(name: "runs", value: pipelines.count),
+            Count(name: "runs of pull workers", value: pipelines.count(where: \.isPulled)),
+            Count(name: "runs with a failed job", value: pipelines.count { $0.ending == .fails }),
+            Count(name: "runs cancelled", value: pipelines.count { $0.ending == .isCancelled }),
+            Count(
+                name: "clean-up jobs succeeded",
+                value: pipelines.count { evidence.ledger[$0.key(.tidy)]?.state == "succeeded" }),
+            Count(name: "steps recorded", value: finished("step")),
+            Count(name: "steps repeated because they were not recorded", value: effects.count - Set(effects).count),
+            Count(
+                name: "indeterminate steps resolved",
+                value: evidence.transitions.count { Pipeline.has($0.key) && $0.oldState == "indeterminate" }),
+            Count(name: "sleeps ended", value: finished("sleep")),
+            Count(name: "signals read", value: finished("signal")),
+            Count(name: "calls answered", value: finished("call")),
+        ]
     }
 }
 
@@ -147,7 +172,7 @@ struct Timeline {
         lines += evidence.effects.filter { $0.key == key }.map {
             (
                 $0.at.inSeconds,
-                "target    \($0.step.rawValue) with token \($0.token), process \($0.process), payload '\($0.nonce)'"
+                "target    \($0.stepName ?? $0.step.rawValue) with token \($0.token), process \($0.process), payload '\($0.nonce)'"
                     + ($0.lock.map { " lock \($0)" } ?? "") + ($0.lockToken.map { " token \($0)" } ?? "")
                     + ($0.isAccepted ? "" : ": rejected")
             )

@@ -284,6 +284,7 @@ package struct ChaosRun: Sendable {
         let producers = Producers(
             workload: workload, amqp: observer.amqp, database: database, clock: clock, journal: Producers.Journal(),
             logger: logger)
+        let pipelines = PipelineOperator(count: options.pipelines, database: database, target: target, logger: logger)
         let supervisors = fleet.all
         try await fleet.live.subscribe()
         async let _ = fleet.live.publish(observer.amqp, logger: logger)
@@ -309,9 +310,18 @@ package struct ChaosRun: Sendable {
             }
         }
         defer { watching.cancel() }
+        let operating = Task {
+            try await pipelines.run(
+                progress: { (clock.now - injector.delay) / .milliseconds(plan.length) },
+                losses: { injector.done.count { !$0.outcome.lostChanges.isEmpty } })
+        }
+        defer { operating.cancel() }
         func check(after failure: ChaosError?) async throws -> ChaosReport {
             let saved = injector.saved.withLock { $0 }
-            try await settle(workload, producers.journal, observer, injector.done)
+            pipelines.close()
+            try await settle(workload, pipelines.started, producers.journal, observer, injector.done)
+            operating.cancel()
+            do { try await operating.value } catch is CancellationError {}
             let leftInQueues = try await stuckInQueues(observer)
             let deadLetters = saved.deadLetters + (try await observer.drain(FleetBroker.deadQueue))
             let evidence = Evidence(
@@ -327,7 +337,8 @@ package struct ChaosRun: Sendable {
                         String(decoding: $0.delivery.body, as: UTF8.self)
                     )
                 }, leftInQueues: leftInQueues, deadlocks: saved.deadlocks + (try await observer.deadlocks()),
-                epoch: epoch, live: try await fleet.live.settle(within: ChaosOptions.patience))
+                epoch: epoch, live: try await fleet.live.settle(within: ChaosOptions.patience),
+                pipelines: pipelines.started, steps: try await observer.steps())
             return ChaosReport(options, evidence, failure: failure)
         }
         do {
@@ -378,7 +389,7 @@ package struct ChaosRun: Sendable {
 
     /// Waits until every job has ended and has a result, or must wait for ever, or until nothing makes progress any more.
     private func settle(
-        _ workload: Workload, _ journal: Producers.Journal, _ observer: Observer, _ injections: [InjectionRecord]
+        _ workload: Workload, _ pipelines: [Pipeline], _ journal: Producers.Journal, _ observer: Observer, _ injections: [InjectionRecord]
     ) async throws {
         let losses = Losses(injections, workload, journal.entries)
         let items = Dictionary(uniqueKeysWithValues: workload.items.map { ($0.key, $0) })
@@ -396,14 +407,15 @@ package struct ChaosRun: Sendable {
             let isQuiet = .now - grown > Self.quiet
             let absent = confirmed.subtracting(ledger.keys).filter { !(isQuiet && losses.canHaveLost($0)) }
             let open = ledger.filter { key, row in
+                if Pipeline.has(key) { return false }
                 guard Observer.Transition.ends.contains(row.state) else {
                     return items[key].map { item in workload.fate(of: item) { ledger[$0]?.state } } != .waits
                 }
                 return items[key] != nil && !observer.results.has(key, state: row.state)
                     && !losses.results.contains(key)
-            }
+            }.keys + pipelines.flatMap { $0.openJobs { ledger[$0]?.state } }
             progress("all faults have ended: \(open.count + absent.count) jobs left")
-            return Array(open.keys) + absent + Array(repeating: "a message", count: queued)
+            return open + absent + Array(repeating: "a message", count: queued)
         }
     }
 

@@ -22,7 +22,7 @@ package struct ChaosSubsystem: Sendable {
 
     /// - Parameter isOldRelease: leaves out one type, so that the worker parks its jobs.
     package func definitions(isOldRelease: Bool) -> [JobDefinition] {
-        [effect, parent, lock, once, failing, poison, effect.renamed(Workload.groupedType)]
+        [effect, parent, lock, once, failing, poison, steps, effect.renamed(Workload.groupedType)]
             + (isOldRelease ? [] : [effect.renamed(Workload.novelType)])
     }
 
@@ -101,13 +101,42 @@ package struct ChaosSubsystem: Sendable {
         }
     }
 
+    private var steps: JobDefinition {
+        JobDefinition(StepsWork.self, retry: Self.retry) { (work: StepsWork, context: JobContext) -> String in
+            try await work.perform(on: Steps(subsystem: self, context: context), token: context.token)
+        }
+    }
+
+    private struct Steps: StepWorker {
+        let subsystem: ChaosSubsystem
+        let context: JobContext
+
+        func effect(_ name: String, isRepeatable: Bool, doubt: Pipeline.Doubt) async throws {
+            try await context.step(name, isRepeatable: isRepeatable) {
+                try await doubt.around(isRepeatable: isRepeatable) {
+                    try await subsystem.report(.effect, "first", context, stepName: name)
+                }
+            }
+        }
+
+        func sleep(_ name: String, for time: Duration) async throws { try await context.sleep(name, for: time) }
+
+        func signal(_ name: String) async throws -> String {
+            try await context.signal(Pipeline.signalName, step: name, as: String.self)
+        }
+
+        func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {
+            try await context.call(name, work, key: key)
+        }
+    }
+
     /// - Throws: a transient failure if the target did not answer or rejected the token.
     private func report(
-        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil
+        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil, stepName: String? = nil
     ) async throws {
         var headers = EffectReport.headers(
             step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce,
-            group: group)
+            group: group, stepName: stepName)
         if let lock {
             headers.append((EffectReport.Header.lock, lock.name))
             headers.append((EffectReport.Header.lockToken, "\(lock.token)"))

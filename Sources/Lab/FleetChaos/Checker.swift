@@ -35,6 +35,9 @@ struct Evidence: Sendable {
     /// The database's time when the load began.
     let epoch: Double
     var live = LiveProbe.Record()
+    /// The pipelines that were started.
+    var pipelines: [Pipeline] = []
+    var steps: [Observer.StepRecord] = []
 }
 
 /// Checks the records of a run against the guarantees.
@@ -43,7 +46,7 @@ struct Checker: Sendable {
     let losses: Losses
     private let byKey: [String: Workload.Item]
     private let transitions: [String: [Observer.Transition]]
-    private let effects: [String: [Effect]]
+    let effects: [String: [Effect]]
     private let acknowledged: Set<String>
     /// The jobs of handlers that have run.
     private let possibleChildren: Set<String>
@@ -73,7 +76,8 @@ struct Checker: Sendable {
         [
             ("no confirmed job is lost", noJobIsLost()), ("every job in the ledger ends", everyJobEnds()),
             ("a job ends once", endsOnce()),
-            ("jobs end in the right state", endsAsItShould()), ("successful jobs had an effect", successMeansEffect()),
+            ("jobs end in the right state", endsAsItShould() + pipelinesEndAsPlanned()),
+("successful jobs had an effect", successMeansEffect()),
             ("repeated effects are explained", repeatsAreExplained()),
             ("unrepeatable jobs run at most once", unrepeatable()),
             ("only enqueued jobs run", onlyEnqueuedJobsRun()), ("tokens rise", tokensRise()),
@@ -92,17 +96,21 @@ struct Checker: Sendable {
             ("live events arrive once and in order", liveEvents()),
             ("jobs start after their upstream jobs", workflowOrder()),
             ("groups run in order, one job at a time", groupOrder()),
+            ("recorded steps do not run again", recordedSteps()),
+            ("unrepeatable steps run at most once", unrepeatableSteps()),
+            ("signals arrive once and in order", signalsArrive()),
+            ("clean-up jobs run once and last", cleanUps()),
         ].flatMap { name, found in
             found.map { Violation(invariant: name, text: $0.text, keys: $0.keys) }
         }
     }
 
-    static let invariants = 28
+    static let invariants = 32
 
     typealias Finding = (text: String, keys: [String])
 
     /// One finding for all jobs with the same violation.
-    private func finding(_ keys: some Sequence<String>, _ text: (Int) -> String) -> [Finding] {
+    func finding(_ keys: some Sequence<String>, _ text: (Int) -> String) -> [Finding] {
         let all = Array(keys).sorted()
         return all.isEmpty ? [] : [(text(all.count), Array(all.prefix(5)))]
     }
@@ -123,13 +131,14 @@ struct Checker: Sendable {
     /// No fault excuses a job from this.
     private func everyJobEnds() -> [Finding] {
         let open = evidence.ledger.filter { !Observer.Transition.ends.contains($1.state) && fate($0) != .waits }
-        return finding(open.keys) { "\($0) jobs have not ended" }
+        return finding(open.keys.filter { !Pipeline.has($0) } + openPipelineJobs) { "\($0) jobs have not ended" }
     }
 
     private func endsOnce() -> [Finding] {
         // A flawed job does not keep its key. If its enqueue is repeated after a lost answer, that is a new job. Probe jobs are
-        // replayed.
+        // replayed, and indeterminate steps are resolved.
         let transitions = self.transitions.filter { byKey[$0.key]?.kind != .flawed && !ProbeJobs.isProbe($0.key) }
+            .mapValues { $0.filter { !(Pipeline.has($0.key) && $0.newState == "indeterminate") } }
         let several = transitions.filter { $0.value.filter(\.isEnd).count > 1 }.keys
         let left = transitions.filter { _, lines in zip(lines, lines.dropFirst()).contains { $0.0.isEnd } }.keys
         return finding(several) { "\($0) jobs ended more than once" }
@@ -191,7 +200,7 @@ struct Checker: Sendable {
     /// At most one effect for each claim. A repeated effect is correct only after another claim, which raises the token.
     private func repeatsAreExplained() -> [Finding] {
         let unexplained = effects.filter { key, effects in
-            Dictionary(grouping: effects) { "\($0.step) \($0.token)" }.contains { $0.value.count > 1 }
+            Dictionary(grouping: effects) { "\($0.step) \($0.stepName ?? "") \($0.token)" }.contains { $0.value.count > 1 }
                 || effects.contains { $0.token > evidence.ledger[key]?.token ?? 0 && !losses.hasClaim(of: $0) }
         }.keys
         return finding(unexplained) { "\($0) jobs had two effects for one claim, or an effect without a claim" }
@@ -208,7 +217,8 @@ struct Checker: Sendable {
         let known = possibleChildren.union(evidence.journal.map(\.key))
         let possible = possibleChildren.union(
             evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }.map(\.key))
-        let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known).filter { !ProbeJobs.isProbe($0) }
+        let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known)
+.subtracting(evidence.pipelines.flatMap(\.keys)).filter { !ProbeJobs.isProbe($0) }
         let refused = Set(effects.keys).union(evidence.ledger.keys).intersection(known).subtracting(possible)
         return finding(unknown) { "\($0) jobs were never enqueued" }
             + finding(refused) { "\($0) jobs ran although their enqueue had failed or was rolled back" }
@@ -278,8 +288,9 @@ struct Checker: Sendable {
     /// Another worker can claim a job before the lease has ended, if the first worker's session was lost. When that worker
     /// notices it depends on speed. Only the end of its lease is certain.
     private func ownersStop() -> [Finding] {
+        let pulled = Set(evidence.pipelines.filter(\.isPulled).flatMap(\.keys))
         let late = effects.filter { key, effects in
-            let pauses: [Fault] = byKey[key]?.kind.isPulled == true ? [.sessionFreeze] : [.workerFreeze, .workerPause]
+            let pauses: [Fault] = byKey[key]?.kind.isPulled ?? pulled.contains(key) ? [.sessionFreeze] : [.workerFreeze, .workerPause]
             let claims = claims(of: key)
             return effects.contains { effect in
                 guard let own = claims.first(where: { $0.token == effect.token }),
@@ -383,7 +394,7 @@ struct Checker: Sendable {
         let ended = evidence.ledger.filter { byKey[$0.key] != nil && Observer.Transition.ends.contains($0.value.state) }
         // The outcome of each id. A job whose end was lost can end in another way, or with another id, the second time.
         var results: [String: [String]] = [:]
-        for (key, ids) in evidence.results where !ProbeJobs.isProbe(key) {
+        for (key, ids) in evidence.results where !ProbeJobs.isProbe(key) && !Pipeline.has(key) {
             var outcomes = ids.keys.map(Observer.Results.outcome)
             for lost in losses.changes(of: key) where lost.isEnd {
                 let kept = lost.newState == ended[key]?.state ? 1 : 0

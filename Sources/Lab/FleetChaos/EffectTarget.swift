@@ -19,11 +19,11 @@ enum EffectReport {
     enum Header {
         static let key = "Idempotency-Key", token = "X-Token", attempt = "X-Attempt", step = "X-Step", nonce = "X-Nonce"
         static let process = "X-Process", lock = "X-Lock", lockToken = "X-Lock-Token", sent = "X-Sent"
-        static let group = "X-Group"
+        static let group = "X-Group", stepName = "X-Step-Name"
     }
 
     /// - Parameter key: the job's idempotency key.
-    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil)
+    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil, stepName: String? = nil)
         -> [(
             name: String, value: String
         )]
@@ -32,7 +32,7 @@ enum EffectReport {
             (Header.key, Workload.key(ofWireKey: key)), (Header.token, "\(token)"), (Header.attempt, "\(attempt)"),
             (Header.step, step.rawValue), (Header.nonce, nonce), (Header.process, "\(getpid())"),
             (Header.sent, "\(uptime)"),
-        ] + (group.map { [(Header.group, $0)] } ?? [])
+        ] + (group.map { [(Header.group, $0)] } ?? []) + (stepName.map { [(Header.stepName, $0)] } ?? [])
     }
 
     /// Nanoseconds of the machine's monotonic clock, which all its processes share.
@@ -53,6 +53,8 @@ struct Effect: Sendable {
     let lockToken: Int64?
     /// Whether the target accepted it. It rejects a token that is lower than one it has seen.
     let isAccepted: Bool
+    /// The durable step that it belongs to.
+    var stepName: String?
 }
 
 /// The HTTP server on which the run's jobs have their effects. It has no faults and shares no code with the fleet. It records
@@ -73,6 +75,15 @@ final class EffectTarget: Sendable {
 
     var effects: [Effect] { state.withLock { $0.effects } }
     var count: Int { state.withLock { $0.effects.count } }
+
+    /// Returns whether a step of a job has had its effect. From now on it rejects the tokens up to this one, so that a late
+    /// request cannot make the answer wrong.
+    func fence(_ key: String, upTo token: Int64, askingFor step: String) -> Bool {
+        state.withLock { state in
+            state.tokens[key] = max(state.tokens[key, default: 0], token + 1)
+            return state.effects.contains { $0.key == key && $0.stepName == step && $0.isAccepted }
+        }
+    }
 
     /// See ``ProbeJobs``.
     func setGate(_ name: String, isClosed: Bool) {
@@ -122,7 +133,7 @@ final class EffectTarget: Sendable {
                     attempt: text(EffectReport.Header.attempt).flatMap { Int($0) } ?? 0,
                     nonce: text(EffectReport.Header.nonce) ?? "",
                     process: text(EffectReport.Header.process).flatMap { Int($0) } ?? 0, lock: lock,
-                    lockToken: lockToken, isAccepted: isAccepted))
+                    lockToken: lockToken, isAccepted: isAccepted, stepName: text(EffectReport.Header.stepName)))
             return isAccepted
         }
         return isAccepted ? .ok : .conflict

@@ -16,6 +16,8 @@
 ///                                                  └─▶ ChaosReport: violations with seed and timelines
 /// ```
 ///
+/// A ``PipelineOperator`` adds workflows whose jobs have steps, sleeps, signals and calls.
+///
 /// Some faults lose confirmed data. ``Losses`` has what exactly they lost, and only that is excused.
 ///
 /// The checks share no code with the fleet. The target is an HTTP server that records requests, database triggers record state

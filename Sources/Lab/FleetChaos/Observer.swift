@@ -63,6 +63,12 @@ struct Observer: Sendable {
         let errors: String
     }
 
+    /// One recorded change of a step.
+    struct StepRecord: Sendable {
+        let key, name, kind, state: String
+        let token: Int64
+    }
+
     struct StaleWrite: Sendable { let what, application, leader: String }
 
     /// The ids of results, by job.
@@ -199,6 +205,12 @@ struct Observer: Sendable {
                 newState: try row.get(3),
                 token: try row.get(4), oldToken: try row.get(5), worker: try row.get(6), epoch: try row.get(7),
                 isStolen: try row.get(8), application: try row.get(9), leaseEnd: try row.get(10))
+        }
+    }
+
+    func steps() async throws -> [StepRecord] {
+        try await insist("select key, name, kind, state, token from chaos.step").map {
+            try StepRecord(key: $0.get(0), name: $0.get(1), kind: $0.get(2), state: $0.get(3), token: $0.get(4))
         }
     }
 

@@ -43,6 +43,20 @@ create trigger chaos_update after update of state, token on gaia.job
 for each row when (old.state <> new.state or old.token <> new.token)
 execute function chaos.note_transition();
 
+-- Each state that a step has had, also if its row was deleted later.
+create table chaos.step (key text not null, name text not null, kind text not null, state text not null, token bigint not null);
+
+create function chaos.note_step() returns trigger language plpgsql as $$
+begin
+    insert into chaos.step values (new.key, new.name, new.kind, new.state, new.token);
+    return null;
+end $$;
+
+create trigger chaos_insert after insert on gaia.step
+for each row execute function chaos.note_step();
+create trigger chaos_update after update on gaia.step
+for each row when (old.state <> new.state or new.state = 'started' and old.token <> new.token) execute function chaos.note_step();
+
 -- Writes that only the leader may do, by a dispatcher that was no longer the leader when it sent the statement.
 create table chaos.stale_write (
     at timestamptz not null,

@@ -22,6 +22,8 @@ struct CheckerTests {
         var left = 0
         var deadlocks = 0
         var live = LiveProbe.Record(confirmed: [1, 2], received: [[1, 2]])
+        var pipelines: [Pipeline] = []
+        var steps: [Observer.StepRecord] = []
 
         init(groups: Int = 0) {
             workload = Workload(seed: 7, jobs: 400, groups: groups)
@@ -173,7 +175,7 @@ struct CheckerTests {
                     staleWrites: staleWrites,
                     injections: injections,
                     ends: ends, footprint: footprint, connectionsMax: 66, deadLetters: deadLetters,
-                    leftInQueues: left, deadlocks: deadlocks, epoch: 0, live: live)
+                    leftInQueues: left, deadlocks: deadlocks, epoch: 0, live: live, pipelines: pipelines, steps: steps)
             ).violations()
         }
     }
@@ -197,7 +199,9 @@ struct CheckerTests {
         }
     }
 
-    private static let defects = [
+    private static let defects = pipelineDefects + jobDefects
+
+    private static let jobDefects = [
         Defect("a confirmed job that is not in the ledger", breaks: "no confirmed job is lost") { run in
             run.forget(run.item(.effect).key)
         },
