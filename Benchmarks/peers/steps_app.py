@@ -13,6 +13,8 @@ import json
 import os
 import time
 
+import pull_worker
+
 WARM_UP = 5
 
 
@@ -47,7 +49,14 @@ def measure_dbos(options):
     print(json.dumps({"version": importlib.metadata.version("dbos"), "seconds": seconds, "times": times}))
 
 
-PULL
+def work(options):
+    def handle(job, send):
+        for number in range(options.steps):
+            name = f"step-{number}"
+            if name not in job["steps"]:
+                send("step", id=job["id"], token=job["token"], name=name, action="record", output=number)
+
+    pull_worker.run(options.at_once, 1, handle)
 
 
 if __name__ == "__main__":

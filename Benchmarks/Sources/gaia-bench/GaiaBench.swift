@@ -19,6 +19,7 @@ struct GaiaBench: Program {
             EnqueueBench.self,
             IdleBench.self,
             WorkflowBench.self,
+            StepsBench.self,
             LimitsBench.self,
             LocksBench.self,
             SubsystemsBench.self,

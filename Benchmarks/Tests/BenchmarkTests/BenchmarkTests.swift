@@ -76,6 +76,10 @@ struct BenchmarkTests {
             ]
         ),
         (
+            "steps --systems swift --rounds 1 --samples 5 --at-once 10 --sleepers 2000 --jobs 500",
+            ["swift, one job, p50", "swift, 10 at once", "plain jobs, 2,000 sleeping / plain jobs, 0 sleeping"]
+        ),
+        (
             "locks --waiters 5 --rounds 3 --locks 50",
             ["5 waiters for one lock: handovers", "50 locks at once: release"]
         ),
@@ -140,7 +144,7 @@ struct BenchmarkTests {
             ("compare --peers --only resque", "resque"), ("compare --peers --scripts /nowhere", "/nowhere"),
             ("latency --rate 0", "counts"), ("latency --plot /nowhere/picture.png", "/nowhere"),
             ("enqueue --batch 2000", "--batch"), ("sessions --sessions 4", "--sessions"),
-            ("backlog --waiting 1", "--waiting"),
+            ("backlog --waiting 1", "--waiting"), ("steps --scripts /nowhere", "/nowhere"),
         ])
     func refuses(_ command: String, _ reason: String) async throws {
         let (status, program) = try await run(command)

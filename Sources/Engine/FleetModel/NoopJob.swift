@@ -7,6 +7,7 @@ package struct NoopParameters: JobParameters {
             "ms": .integer(description: "how many milliseconds to sleep", min: 0, max: waitMax),
             "limit": .string(description: "a rate limit of the fleet; the job takes one unit"),
             "permit": .string(description: "a concurrency limit of the fleet; the job holds a permit while it sleeps"),
+            "steps": .integer(description: "how many empty steps to record first", min: 0, max: StepLimit.steps),
         ], required: [], additional: true)
 
     package var note: String?
@@ -16,6 +17,8 @@ package struct NoopParameters: JobParameters {
     package var limit: String?
     /// A concurrency limit of the fleet. The job holds a permit while it sleeps.
     package var permit: String?
+    /// How many empty steps to record first.
+    package var steps: Int?
 
     /// The maximum for ``ms``: ten minutes.
     package static let waitMax = 600_000
@@ -31,12 +34,16 @@ package struct NoopParameters: JobParameters {
         if let ms, !(0...Self.waitMax).contains(ms) {
             throw InvalidParameters("'ms' must be from 0 to \(Self.waitMax)")
         }
+        if let steps, !(0...StepLimit.steps).contains(steps) {
+            throw InvalidParameters("'steps' must be from 0 to \(StepLimit.steps)")
+        }
     }
 
     /// Every `gaia worker` runs this definition.
     package static let definition = JobDefinition(
         NoopParameters.self, summary: "does nothing; for tests and benchmarks", timeout: .seconds(900)
     ) { (parameters: NoopParameters, context: JobContext) async throws -> Void in
+        for number in 0..<(parameters.steps ?? 0) { _ = try await context.step("step-\(number)") { number } }
         if let limit = parameters.limit {
             try await context.limits.spend(1, of: limit)
         }
