@@ -436,7 +436,7 @@ let package = Package(
             ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),
         api.tests(
             "GAIAFleetTestingTests",
-            ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetTestKit", "TestSupport"]),
+            ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetStore", "FleetTestKit", "TestSupport"]),
 
         // MARK: Host: what features plug into.
 

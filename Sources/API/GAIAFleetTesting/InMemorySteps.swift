@@ -11,6 +11,7 @@ package struct InMemorySteps: Sendable {
         var awaitedBy: Int64?
         var signal: String?
         var child: Job?
+        var hasChildRun = false
         /// When it ends without a signal, and how.
         var end: (at: Duration, answer: StepAnswer)?
 
@@ -27,7 +28,7 @@ package struct InMemorySteps: Sendable {
     private var (count, bytes) = (0, 0)
     private let crashes: Crashes
     /// The token that owns the job. It rises with each crash, which fences the attempt.
-    private(set) var token: Int64 = 1
+    package var token: Int64 = 1
     /// The time that was skipped so far.
     var now = Duration.zero
 
@@ -176,7 +177,8 @@ package struct InMemorySteps: Sendable {
         return if waiting.contains(where: { $0.identity == child.identity }) {
             "\(child.identity) is this job or waits for it; call a job with another key"
         } else if child.type == job.type,
-            RawJSON.areSame(String(decoding: child.payload, as: UTF8.self), String(decoding: job.payload, as: UTF8.self))
+            RawJSON.areSame(
+                String(decoding: child.payload, as: UTF8.self), String(decoding: job.payload, as: UTF8.self))
         {
             "the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps"
         } else if let group = child.group?.name,
@@ -192,13 +194,10 @@ package struct InMemorySteps: Sendable {
 
     // MARK: Between attempts
 
-    /// Gives the job to the next attempt.
-    mutating func claim(after token: Int64) { self.token = token + 1 }
-
-    /// The calls that the attempt waits for and that have no end yet, with the answer of the script if it has one.
+    /// The calls that the attempt waits for and whose children have not run, with the answer of the script if it has one.
     var openCalls: [(name: String, child: Job, answer: StepAnswer?)] {
         ordered.compactMap { step in
-            guard let child = step.child, step.awaitedBy == token, step.end == nil else { return nil }
+            guard let child = step.child, step.awaitedBy == token, !step.hasChildRun else { return nil }
             for entry in script where ExactText(entry.name) == ExactText(step.name) {
                 if case .answer(let answer) = entry.content { return (step.name, child, answer) }
             }
@@ -206,8 +205,10 @@ package struct InMemorySteps: Sendable {
         }
     }
 
-    mutating func endCall(_ name: String, at time: Duration, with answer: StepAnswer) {
-        steps[ExactText(name)]?.end = (time, answer)
+    /// - Parameter answer: nil if the child is indeterminate, or waits for ever.
+    mutating func endCall(_ name: String, at time: Duration, with answer: StepAnswer?) {
+        steps[ExactText(name)]?.hasChildRun = true
+        steps[ExactText(name)]?.end = answer.map { (time, $0) }
     }
 
     /// When the first wait of the attempt is over; nil if none ever is.

@@ -117,7 +117,7 @@ private final class RecordingTransport: JobTransport {
     /// Runs the job's upstream jobs, and then the job.
     ///
     /// - Parameter downstream: the jobs that led here.
-    /// - Returns: nil if the job would wait: an upstream job was not sent, or blocks it.
+    /// - Returns: nil if the job would wait: an upstream job was not sent or blocks it, or a signal was not sent.
     private func result(of document: JobDocument, downstream: Set<JobIdentity> = []) async throws -> JobResult? {
         let job = document.job
         if downstream.contains(job.identity) {
@@ -134,11 +134,17 @@ private final class RecordingTransport: JobTransport {
         }
         let run = state.withLock { [results] state -> Task<JobResult, any Error> in
             if let run = state.runs[job.identity] { return run }
-            let run = Task { [runner] in try await runner.run(job, RecordedWorkflows(upstream: results)).result }
+            let script = state.signals.filter { $0.job == job.identity }.map {
+                ScriptEntry(name: $0.name, content: .signal(payload: $0.payload.text, after: .zero))
+            }
+            let run = Task { [runner] in
+                try await runner.run(job, RecordedWorkflows(upstream: results), script: script).result
+            }
             state.runs[job.identity] = run
             return run
         }
-        return try await run.value
+        let result = try await run.value
+        return result.state == .scheduled ? nil : result
     }
 
     private func result(of upstream: Upstream, downstream: Set<JobIdentity>) async throws -> UpstreamResult? {

@@ -11,6 +11,7 @@ import Synchronization
 ///
 /// A `JobRunner` runs a job until it has ended. It calls the same code as a worker to decode the payload, to classify errors and to
 /// decide about retries. It skips the pauses between attempts, but counts them in the job's age. A job waits for a limit in real time.
+/// It keeps steps in memory, and skips sleeps and the timeouts of signals.
 ///
 /// ```swift
 /// let run = try await JobRunner([greet]).run(Greet(name: "Ada"))
@@ -40,71 +41,147 @@ public struct JobRunner: Sendable {
         (self.definitions, self.timeout, self.locks, self.limits) = (definitions, timeout, locks, limits)
     }
 
-    /// Runs a job until it has ended. A job that fails is not an error here: look at ``JobRun/state``.
+    /// Runs a job until it has ended, or would wait for ever. A job that fails is not an error here: look at ``JobRun/state``.
     ///
     /// - Parameters:
     ///   - parameters: the job's input.
     ///   - key: the idempotency key that the handler sees.
     ///   - options: the job's deadline, attempts, backoff and subject.
     ///   - upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
+    ///   - crashes: where its worker crashes.
+    ///   - script: its signals, the answers to its calls, and decisions about indeterminate steps. Any other call runs its child.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`. `LimitError` if
     ///   the job would wait for a limit for more than five seconds, or a hundred times.
     public func run<Parameters: JobParameters>(
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
-        upstream: [UpstreamResult] = []
+        upstream: [UpstreamResult] = [], crashes: Crashes = .never, script: [ScriptEntry] = []
     ) async throws -> JobRun<Parameters> {
         let job = try options.document(try options.job(parameters, key: key, producer: nil)).job
         let workflows = RecordedWorkflows(upstream: upstream)
-        let (attempts, progress, result) = try await run(job, workflows)
+        let course = try await run(job, workflows, crashes: crashes, script: script)
         return JobRun(
-            state: result.state, attempts: attempts, progress: progress, enqueued: workflows.enqueued, result: result)
+            state: course.result.state, attempts: course.attempts, progress: course.progress,
+            enqueued: workflows.enqueued, steps: course.steps.recorded, skippedTime: course.steps.now,
+            result: course.result)
     }
 
-    func run(_ job: Job, _ workflows: RecordedWorkflows) async throws -> (
-        attempts: [Settlement], progress: [JobProgress], result: JobResult
-    ) {
+    struct Course: Sendable {
+        let attempts: [Settlement]
+        let progress: [JobProgress]
+        let steps: InMemorySteps
+        /// Its state is `scheduled` if the job would wait for ever.
+        let result: JobResult
+    }
+
+    func run(
+        _ job: Job, _ workflows: RecordedWorkflows, crashes: Crashes = .never, script: [ScriptEntry] = [],
+        callers: [Job] = []
+    ) async throws -> Course {
         let (definition, prepared) = try prepare(job)
         let policy = definition.retry.applied(to: job, ageMax: RetryPolicy.ageDefault)
+        let timeout = timeout ?? definition.timeout
         let progress = Shared<[JobProgress]>([])
+        let memory = Shared(
+            InMemorySteps(job, isRepeatable: prepared.isRepeatable, crashes: crashes, script: script, callers: callers))
+        var ledger: InMemorySteps { memory.value.withLock { $0 } }
         // A fixed seed gives the same jitter in each run of a test.
         var random = SplitMix64(seed: 1)
-        var (attempt, age, settlements) = (1, Duration.zero, [Settlement]())
-        // This ends, because each round uses an attempt, makes the job older, or counts as a wait for a limit.
-        while true {
-            let context = JobContext(
-                type: job.type, key: job.key, attempt: attempt, token: Int64(settlements.count + 1),
-                subject: job.subject, traceparent: job.traceparent, locks: locks, limits: limits, workflows: workflows,
-                report: { report in progress.value.withLock { $0.append(report) } })
-            let began = ContinuousClock.now
-            let outcome = try await call(
-                prepared, context, timeout: timeout ?? definition.timeout, remaining: job.deadline.map { $0 - age })
+        var (attempt, age, worked, settlements) = (1, Duration.zero, Duration.zero, [Settlement]())
+        var remaining: Duration? { job.deadline.map { $0 - worked - ledger.now } }
+        func skip(_ time: Duration) { memory.value.withLock { $0.now += time } }
+        func settle(_ outcome: Outcome) -> Settlement {
             let settlement = Settlement(
                 outcome, attempt: attempt, attemptsMax: job.attemptsMax ?? policy.attemptsMax, age: age, policy: policy,
                 using: &random)
             settlements.append(settlement)
-            age += ContinuousClock.now - began
-            var output: String?
+            return settlement
+        }
+        // This ends, because each round uses an attempt or an entry of the script, makes the job older, gets further in its
+        // steps, or counts as a wait for a limit.
+        attempts: for token in Int64(1)... {
+            memory.value.withLock { $0.token = token }
+            let steps = AttemptLedger.steps(in: memory, token: token)
+            let context = JobContext(
+                type: job.type, key: job.key, attempt: attempt, token: token,
+                subject: job.subject, traceparent: job.traceparent, locks: locks, limits: limits, workflows: workflows,
+                steps: steps,
+                report: { report in progress.value.withLock { $0.append(report) } })
+            let began = ContinuousClock.now
+            var outcome = try await call(prepared, context, steps, timeout: timeout, remaining: remaining)
+            let took = ContinuousClock.now - began
+            worked += took
+            if ledger.token != token {
+                guard let failure = Self.failure(afterCrashOf: prepared, in: ledger.started) else { continue }
+                outcome = .failed(failure)
+            }
+            let settlement = settle(outcome)
+            age += took
             switch settlement {
             case .retry(_, let delay, let spendsAttempt):
                 (attempt, age) = (attempt + (spendsAttempt ? 1 : 0), age + delay)
-            case .snooze(let delay): age += delay
-            case .suspend: age = .zero
-            case .awaitLimit(let wait):
-                // Limits run in real time, so this pause cannot be skipped.
-                guard settlements.count(where: { $0.state == .queued }) < Self.limitWaitsMax,
-                    wait.pause <= Self.limitPauseMax
-                else {
-                    throw LimitError.busy(name: wait.name, retryAfter: wait.pause, units: wait.units)
+                skip(delay)
+            case .snooze(let delay):
+                age += delay
+                skip(delay)
+            case .suspend:
+                try await answerCalls(of: memory)
+                let pause = ledger.due.map { $0 - ledger.now }
+                if let remaining, pause ?? remaining >= remaining {
+                    skip(max(remaining, .zero))
+                    _ = settle(Outcome.suspended.after(.deadline, timeout: timeout))
+                    break attempts
                 }
-                try await Task.sleep(for: wait.pause)
-            case .succeed(let text): output = text
-            case .discard, .cancel, .markIndeterminate, .handBack: break
+                guard let pause else { break attempts }
+                age = .zero
+                skip(pause)
+            case .awaitLimit(let wait):
+                try await Self.awaitLimit(wait, count: settlements.count { $0.state == .queued })
+            case .markIndeterminate: if !memory.value.withLock({ $0.resolve() }) { break attempts }
+            case .succeed, .discard, .cancel: break attempts
+            case .handBack: break
             }
-            guard settlement.state.isFinal else { continue }
-            let result = JobResult(
-                identity: job.identity, type: job.type.name, state: settlement.state, attempt: attempt, finishedAt: "",
-                output: output, error: settlement.failure?.document(attempt: attempt, worker: "test"))
-            return (settlements, progress.value.withLock { $0 }, result)
+        }
+        let last = settlements[settlements.count - 1]
+        let output: String? = if case .succeed(let text) = last { text } else { nil }
+        let result = JobResult(
+            identity: job.identity, type: job.type.name, state: last.state, attempt: attempt, finishedAt: "",
+            output: output, error: last.failure?.document(attempt: attempt, worker: "test"))
+        return Course(attempts: settlements, progress: progress.value.withLock { $0 }, steps: ledger, result: result)
+    }
+
+    /// Nil if the job runs again.
+    private static func failure(afterCrashOf job: JobDefinition.Prepared, in startedStep: String?) -> JobFailure? {
+        if let startedStep {
+            return StepError.indeterminate(step: startedStep, reason: "its worker has crashed").failure
+        }
+        return job.isRepeatable
+            ? nil : JobFailure(.unsafe, code: "crash", message: "its worker has crashed, and the job is not repeatable")
+    }
+
+    /// Limits run in real time, so this pause cannot be skipped.
+    private static func awaitLimit(_ wait: LimitWait, count: Int) async throws {
+        guard count < limitWaitsMax, wait.pause <= limitPauseMax else {
+            throw LimitError.busy(name: wait.name, retryAfter: wait.pause, units: wait.units)
+        }
+        try await Task.sleep(for: wait.pause)
+    }
+
+    /// Runs the children that the job waits for, unless the script answers for them. They all start at the same skipped time.
+    private func answerCalls(of memory: Shared<InMemorySteps>) async throws {
+        let ledger = memory.value.withLock { $0 }
+        for call in ledger.openCalls {
+            var end: (after: Duration, answer: StepAnswer?) = (.zero, call.answer)
+            if call.answer == nil {
+                let child = try await run(
+                    call.child, RecordedWorkflows(upstream: []), callers: ledger.callers + [ledger.job])
+                end.after = child.steps.now
+                switch child.attempts.last {
+                case .succeed(let output): end.answer = .succeeded(output: output)
+                case .discard(let failure): end.answer = try .child(.discarded, failure)
+                default: break
+                }
+            }
+            memory.value.withLock { $0.endCall(call.name, at: ledger.now + end.after, with: end.answer) }
         }
     }
 
@@ -128,7 +205,8 @@ public struct JobRunner: Sendable {
     ///
     /// - Parameter remaining: the time until the job's deadline.
     private func call(
-        _ job: JobDefinition.Prepared, _ context: JobContext, timeout: Duration, remaining: Duration?
+        _ job: JobDefinition.Prepared, _ context: JobContext, _ steps: AttemptSteps, timeout: Duration,
+        remaining: Duration?
     ) async throws -> Outcome {
         let (outcome, ended) = (Shared<Outcome?>(nil), AsyncSignal())
         // Not a child task, because the job is settled even if its handler never ends.
@@ -153,20 +231,25 @@ public struct JobRunner: Sendable {
         }
         try Task.checkCancellation()
         let end = outcome.value.withLock { $0 } ?? Outcome(error: CancellationError(), of: job)
-        return end.after(interruption, timeout: timeout)
+        return steps.end(end, after: interruption, timeout: timeout)
     }
 }
 
 /// What happened to a job in a ``JobRunner``.
 public struct JobRun<Parameters: JobParameters>: Sendable {
-    /// The final state.
+    /// The final state, or `scheduled` if the job waits in a step for something that never comes.
     public let state: JobState
-    /// What the worker's rules decided after each call of the handler, in order.
+    /// What the worker's rules decided after each call of the handler, in order. A crash is listed only if it makes the job
+    /// indeterminate.
     public let attempts: [Settlement]
     /// All progress that the handler reported.
     public let progress: [JobProgress]
     /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
     public let enqueued: [EnqueuedJob]
+    /// Its steps and waits, in the order in which they were first written.
+    public let steps: [RecordedStep]
+    /// The time that the runner has skipped: sleeps, waits for signals and children, and pauses between attempts.
+    public let skippedTime: Duration
     let result: JobResult
 
     /// The error that ended the job; nil if it succeeded.
@@ -174,7 +257,13 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
 
     /// The output as JSON. Throws the `FleetClientError` that a client would get if the job did not succeed.
     public var output: RawJSON {
-        get throws { try ResultMessage(result.document, of: result.identity).output }
+        get throws {
+            guard state == .scheduled else { return try ResultMessage(result.document, of: result.identity).output }
+            let names = steps.filter { $0.state == .waiting }.map { "'\($0.name)'" }.joined(separator: ", ")
+            throw FleetClientError.invalid(
+                "\(result.identity) would wait for ever in the step \(names); add its signal, or an answer to its call, to the script"
+            )
+        }
     }
 }
 
@@ -182,6 +271,33 @@ extension JobRun where Parameters: JobWithOutput {
     /// The output, decoded as a client decodes it.
     public var value: Parameters.Output {
         get throws { try ResultMessage.decode(try output, of: result.identity) }
+    }
+}
+
+/// The steps of a job, as one attempt sees them.
+private struct AttemptLedger: StepLedger {
+    let memory: Shared<InMemorySteps>
+    let token: Int64
+    let onCrash: @Sendable () -> Void
+
+    /// A handler cannot be killed. So after a crash its step throws, and no further step begins.
+    static func steps(in memory: Shared<InMemorySteps>, token: Int64) -> AttemptSteps {
+        struct Weak { weak var steps: AttemptSteps? }
+        let own = Shared(Weak())
+        let ledger = AttemptLedger(memory: memory, token: token) {
+            _ = own.value.withLock(\.steps)?.end(.handedBack, after: nil, timeout: .zero)
+        }
+        let steps = AttemptSteps(ledger, hasSteps: token > 1)
+        own.value.withLock { $0.steps = steps }
+        return steps
+    }
+
+    func finishedSteps() -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] { memory.value.withLock(\.finished) }
+
+    func write(_ write: StepWrite, step name: String) throws -> StepAnswer {
+        let answer = try memory.value.withLock { try $0.write(write, step: name, token: token) }
+        if answer == .stale { onCrash() }
+        return answer
     }
 }
 

@@ -90,6 +90,7 @@ public struct RecordedStep: Sendable, Equatable {
 extension StepAnswer {
     static func child(_ state: JobState, _ failure: JobFailure) throws -> StepAnswer {
         .failed(
-            error: try PayloadCoding.encode(["state": state.rawValue, "code": failure.code, "message": failure.message]))
+            error: try PayloadCoding.encode(["state": state.rawValue, "code": failure.code, "message": failure.message])
+        )
     }
 }

@@ -152,7 +152,9 @@ package struct ChaosRun: Sendable {
             try await store.serveByPull(subsystem, attemptsMax: 20, claimLimit: ChaosOptions.claimLimit)
         }
         let secret = AccessSecret.random()
-        let grants = ChaosSession.subsystems.map { Grant("work", $0) } + [Grant("topic", "#")]
+        let grants =
+            ChaosSession.subsystems.map { Grant("work", $0) } + [Grant("topic", "#")]
+            + ["enqueue", "read"].map { Grant($0, StepsWork.pulledType.name) }
         try await store.addToken("chaos", secret: secret, grants: grants)
         return secret
     }
@@ -389,7 +391,8 @@ package struct ChaosRun: Sendable {
 
     /// Waits until every job has ended and has a result, or must wait for ever, or until nothing makes progress any more.
     private func settle(
-        _ workload: Workload, _ pipelines: [Pipeline], _ journal: Producers.Journal, _ observer: Observer, _ injections: [InjectionRecord]
+        _ workload: Workload, _ pipelines: [Pipeline], _ journal: Producers.Journal, _ observer: Observer,
+        _ injections: [InjectionRecord]
     ) async throws {
         let losses = Losses(injections, workload, journal.entries)
         let items = Dictionary(uniqueKeysWithValues: workload.items.map { ($0.key, $0) })
@@ -406,14 +409,15 @@ package struct ChaosRun: Sendable {
             // A job that can have been lost can also be on its way.
             let isQuiet = .now - grown > Self.quiet
             let absent = confirmed.subtracting(ledger.keys).filter { !(isQuiet && losses.canHaveLost($0)) }
-            let open = ledger.filter { key, row in
-                if Pipeline.has(key) { return false }
-                guard Observer.Transition.ends.contains(row.state) else {
-                    return items[key].map { item in workload.fate(of: item) { ledger[$0]?.state } } != .waits
-                }
-                return items[key] != nil && !observer.results.has(key, state: row.state)
-                    && !losses.results.contains(key)
-            }.keys + pipelines.flatMap { $0.openJobs { ledger[$0]?.state } }
+            let open =
+                ledger.filter { key, row in
+                    if Pipeline.has(key) { return false }
+                    guard Observer.Transition.ends.contains(row.state) else {
+                        return items[key].map { item in workload.fate(of: item) { ledger[$0]?.state } } != .waits
+                    }
+                    return items[key] != nil && !observer.results.has(key, state: row.state)
+                        && !losses.results.contains(key)
+                }.keys + pipelines.flatMap { $0.openJobs { ledger[$0]?.state } }
             progress("all faults have ended: \(open.count + absent.count) jobs left")
             return open + absent + Array(repeating: "a message", count: queued)
         }

@@ -34,6 +34,9 @@ package struct ChaosSession: Sendable {
     }
 
     private func handle(_ job: JSONValue, _ lease: PullLoop.Lease, _ curl: CurlMulti) async throws {
+        if job["type"]?.string == StepsWork.pulledType.name {
+            return try await Steps(session: self, job: job, lease: lease, curl: curl).run()
+        }
         // The instructions of a task are the payload of a pull job.
         let work = try job["payload"]?["instructions"]?.string.map { try JSONValue(Array($0.utf8)) } ?? job["payload"]
         guard let key = job["key"]?.string, let token = job["token"]?.int, let attempt = job["attempt"]?.int,
@@ -41,17 +44,9 @@ package struct ChaosSession: Sendable {
             let nonce = work?["nonce"]?.string
         else { throw ChaosError("a claim returned a job that the run did not enqueue: \(job.text())") }
         let group = work?["group"]?.string
-        /// Returns why it failed, or nil.
         func report(_ step: EffectReport.Step) async throws -> String? {
-            try await lease.awaitValid()
-            let headers = EffectReport.headers(
-                step, key: key, token: Int64(token), attempt: attempt, nonce: nonce, group: group)
-            do {
-                let response = try await curl.perform(
-                    CurlRequest(method: "POST", url: "\(target)/effect", headers: headers, timeout: .seconds(20)))
-                return response.status == 200 ? nil : "the target answered \(response.status)"
-            } catch {
-                return "the target did not answer: \(error)"
+            try await self.report(lease, curl) {
+                EffectReport.headers(step, key: key, token: Int64(token), attempt: attempt, nonce: nonce, group: group)
             }
         }
         var failure = group == nil ? nil : try await report(.begin)
@@ -61,5 +56,86 @@ package struct ChaosSession: Sendable {
             failure = try await report(.effect) ?? (attempt <= failures ? "fails on purpose" : nil)
         }
         try await lease.send(failure == nil ? .complete : .fail, job, failure.map { ["message": .string($0)] } ?? [:])
+    }
+
+    /// Reports an effect. Returns why that failed, or nil.
+    ///
+    /// - Parameter headers: called after the wait for the lease, because they have the time.
+    private func report(_ lease: PullLoop.Lease, _ curl: CurlMulti, headers: () -> [(name: String, value: String)])
+        async throws -> String?
+    {
+        try await lease.awaitValid()
+        do {
+            let response = try await curl.perform(
+                CurlRequest(method: "POST", url: "\(target)/effect", headers: headers(), timeout: .seconds(20)))
+            return response.status == 200 ? nil : "the target answered \(response.status)"
+        } catch {
+            return "the target did not answer: \(error)"
+        }
+    }
+
+    /// One attempt of a job of a ``Pipeline``.
+    private struct Steps: StepWorker {
+        let session: ChaosSession
+        let job: JSONValue
+        let lease: PullLoop.Lease
+        let curl: CurlMulti
+
+        private var token: Int64 { Int64(job["token"]?.int ?? 0) }
+
+        func run() async throws {
+            let work = try PayloadCoding.decode(StepsWork.self, from: Array((job["payload"] ?? .null).text().utf8))
+            do {
+                try await lease.send(.complete, job, ["output": .string(work.perform(on: self, token: token))])
+            } catch is JobSuspension {
+                try await lease.send(.suspend, job)
+            } catch let failure as JobFailure {
+                // A step that has begun and has no result makes the job indeterminate, whatever the kind.
+                let kind = failure.kind == .permanent ? "permanent" : "transient"
+                try await lease.send(.fail, job, ["kind": .string(kind), "message": .string(failure.message)])
+            } catch let failure as PullClient.Failure where failure.code == .staleToken {
+                // Another attempt has the job.
+            }
+        }
+
+        func effect(_ name: String, isRepeatable: Bool, doubt: Pipeline.Doubt) async throws {
+            if job["steps"]?[name] != nil { return }
+            if !isRepeatable, try await lease.step("start", name, of: job)["state"]?.string != "started" { return }
+            try await doubt.around(isRepeatable: isRepeatable) {
+                let failure = try await session.report(lease, curl) {
+                    EffectReport.headers(
+                        .effect, key: job["key"]?.string ?? "", token: token, attempt: job["attempt"]?.int ?? 0,
+                        nonce: "first", stepName: name)
+                }
+                if let failure { throw JobFailure(.transient, code: "target", message: failure) }
+            }
+            try await lease.step("record", name, of: job)
+        }
+
+        func sleep(_ name: String, for time: Duration) async throws {
+            _ = try await wait("sleep", name, ["for_ms": .number(Double(time.milliseconds))])
+        }
+
+        func signal(_ name: String) async throws -> String {
+            try await wait("signal", name, ["signal": .string(Pipeline.signalName)])
+        }
+
+        func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {
+            let child: [String: JSONValue] = [
+                "type": .string(StepsWork.pulledType.name), "key": .string(key),
+                "payload": try JSONValue(Array(PayloadCoding.encode(work).utf8)),
+            ]
+            return try await wait("call", name, ["job": .object(child)])
+        }
+
+        private func wait(_ action: String, _ name: String, _ members: [String: JSONValue]) async throws -> String {
+            let step =
+                if let step = job["steps"]?[name] { step } else { try await lease.step(action, name, of: job, members) }
+            switch step["state"]?.string {
+            case "succeeded": return step["output"]?.string ?? ""
+            case "waiting": throw JobSuspension()
+            default: throw JobFailure(.permanent, code: "chaos", message: "a wait has failed: \(step.text())")
+            }
+        }
     }
 }

@@ -122,17 +122,18 @@ package struct ChaosSubsystem: Sendable {
         func sleep(_ name: String, for time: Duration) async throws { try await context.sleep(name, for: time) }
 
         func signal(_ name: String) async throws -> String {
-            try await context.signal(Pipeline.signalName, step: name, as: String.self)
+            try await context.signal(Pipeline.signalName, as: String.self, step: name)
         }
 
         func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {
-            try await context.call(name, work, key: key)
+            try await context.call(name, work) { $0.key = key }
         }
     }
 
     /// - Throws: a transient failure if the target did not answer or rejected the token.
     private func report(
-        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil, stepName: String? = nil
+        _ step: EffectReport.Step, _ nonce: String, _ context: JobContext, lock: LockGrant? = nil, group: String? = nil,
+        stepName: String? = nil
     ) async throws {
         var headers = EffectReport.headers(
             step, key: context.idempotencyKey, token: context.token, attempt: context.attempt, nonce: nonce,

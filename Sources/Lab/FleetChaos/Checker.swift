@@ -77,7 +77,7 @@ struct Checker: Sendable {
             ("no confirmed job is lost", noJobIsLost()), ("every job in the ledger ends", everyJobEnds()),
             ("a job ends once", endsOnce()),
             ("jobs end in the right state", endsAsItShould() + pipelinesEndAsPlanned()),
-("successful jobs had an effect", successMeansEffect()),
+            ("successful jobs had an effect", successMeansEffect()),
             ("repeated effects are explained", repeatsAreExplained()),
             ("unrepeatable jobs run at most once", unrepeatable()),
             ("only enqueued jobs run", onlyEnqueuedJobsRun()), ("tokens rise", tokensRise()),
@@ -200,7 +200,9 @@ struct Checker: Sendable {
     /// At most one effect for each claim. A repeated effect is correct only after another claim, which raises the token.
     private func repeatsAreExplained() -> [Finding] {
         let unexplained = effects.filter { key, effects in
-            Dictionary(grouping: effects) { "\($0.step) \($0.stepName ?? "") \($0.token)" }.contains { $0.value.count > 1 }
+            Dictionary(grouping: effects) { "\($0.step) \($0.stepName ?? "") \($0.token)" }.contains {
+                $0.value.count > 1
+            }
                 || effects.contains { $0.token > evidence.ledger[key]?.token ?? 0 && !losses.hasClaim(of: $0) }
         }.keys
         return finding(unexplained) { "\($0) jobs had two effects for one claim, or an effect without a claim" }
@@ -218,7 +220,7 @@ struct Checker: Sendable {
         let possible = possibleChildren.union(
             evidence.journal.filter { [.ok, .unknown].contains($0.outcome) }.map(\.key))
         let unknown = Set(effects.keys).union(evidence.ledger.keys).subtracting(known)
-.subtracting(evidence.pipelines.flatMap(\.keys)).filter { !ProbeJobs.isProbe($0) }
+            .subtracting(evidence.pipelines.flatMap(\.keys)).filter { !ProbeJobs.isProbe($0) }
         let refused = Set(effects.keys).union(evidence.ledger.keys).intersection(known).subtracting(possible)
         return finding(unknown) { "\($0) jobs were never enqueued" }
             + finding(refused) { "\($0) jobs ran although their enqueue had failed or was rolled back" }
@@ -290,7 +292,8 @@ struct Checker: Sendable {
     private func ownersStop() -> [Finding] {
         let pulled = Set(evidence.pipelines.filter(\.isPulled).flatMap(\.keys))
         let late = effects.filter { key, effects in
-            let pauses: [Fault] = byKey[key]?.kind.isPulled ?? pulled.contains(key) ? [.sessionFreeze] : [.workerFreeze, .workerPause]
+            let pauses: [Fault] =
+                byKey[key]?.kind.isPulled ?? pulled.contains(key) ? [.sessionFreeze] : [.workerFreeze, .workerPause]
             let claims = claims(of: key)
             return effects.contains { effect in
                 guard let own = claims.first(where: { $0.token == effect.token }),

@@ -23,7 +23,10 @@ enum EffectReport {
     }
 
     /// - Parameter key: the job's idempotency key.
-    static func headers(_ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil, stepName: String? = nil)
+    static func headers(
+        _ step: Step, key: String, token: Int64, attempt: Int, nonce: String, group: String? = nil,
+        stepName: String? = nil
+    )
         -> [(
             name: String, value: String
         )]

@@ -174,7 +174,8 @@ extension Injector {
     }
 
     private func isResultDue(_ key: String) -> Bool {
-        !ProbeJobs.isProbe(key) && !Pipeline.has(key) && !observer.results.has(key) && !saved.withLock { $0.lostResults.contains(key) }
+        !ProbeJobs.isProbe(key) && !Pipeline.has(key) && !observer.results.has(key)
+            && !saved.withLock { $0.lostResults.contains(key) }
     }
 
     /// The fleet has recovered when each job that is `queued` or `running` now has been claimed again, or has changed its state.

@@ -66,7 +66,8 @@ extension Checker {
             let tidy = pipeline.key(.tidy)
             // Its message can outlive its row. It then runs at once, as an ordinary job.
             if losses.changes(of: tidy).contains(where: { $0.oldState == nil }) { continue }
-            if evidence.ledger[tidy]?.state != "succeeded" || !accepted(tidy).contains(where: { $0.stepName == "end" }) {
+            if evidence.ledger[tidy]?.state != "succeeded" || !accepted(tidy).contains(where: { $0.stepName == "end" })
+            {
                 missing.append(tidy)
             }
             guard pipeline.keys.allSatisfy({ losses.changes(of: $0).isEmpty }),
@@ -76,7 +77,9 @@ extension Checker {
                 let lines = history[pipeline.key(role), default: []]
                 // A clean-up does not wait for an operator.
                 return !lines.contains { $0.offset < start && $0.element.newState == "indeterminate" }
-                    && lines.contains { $0.offset > start && [$0.element.oldState, $0.element.newState].contains("running") }
+                    && lines.contains {
+                        $0.offset > start && [$0.element.oldState, $0.element.newState].contains("running")
+                    }
             }
             if isEarly { early.append(tidy) }
         }

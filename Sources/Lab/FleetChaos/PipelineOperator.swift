@@ -94,7 +94,8 @@ final class PipelineOperator: Sendable {
     /// - Returns: whether nothing is left to do.
     private func advance(_ pipeline: Pipeline, _ confirmed: inout Confirmed) async throws -> Bool {
         var rows: [String: Row] = [:]
-        for row in try await store.pool.execute(Self.read, [.text(pipeline.type.subsystem), .textArray(pipeline.keys)]) {
+        for row in try await store.pool.execute(Self.read, [.text(pipeline.type.subsystem), .textArray(pipeline.keys)])
+        {
             rows[try row.get(0)] = try Row(state: row.get(1), token: row.get(2), openStep: row.get(3))
         }
         if pipeline.openJobs(state: { rows[$0]?.state }).isEmpty { return true }
@@ -130,7 +131,9 @@ final class PipelineOperator: Sendable {
         }
         if order.state == "indeterminate", let step = order.openStep {
             let hasHappened = target.fence(pipeline.key(.order), upTo: order.token, askingFor: step)
-            RESOLVE
+            _ = try await store.resolve(
+                pipeline.identity(.order), as: hasHappened ? .succeeded(output: "null") : .retry, reason: "chaos",
+                token: order.token, step: step)
         }
         return false
     }

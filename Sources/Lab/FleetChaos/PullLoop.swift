@@ -33,6 +33,14 @@ package struct PullLoop: Sendable {
             }
         }
 
+        /// Does one thing with a step of a job, and returns the step.
+        @discardableResult
+        func step(_ action: String, _ name: String, of job: JSONValue, _ members: [String: JSONValue] = [:])
+            async throws -> JSONValue
+        {
+            try await client.step(action, name, as: registration.owner, job: job, members)
+        }
+
         /// Waits while the lease may have ended. The next renewal confirms it, or cancels the caller.
         func awaitValid() async throws {
             while renewed.withLock({ $0 }) + registration.lease * 4 / 5 < .now {

@@ -12,7 +12,8 @@ import PullWorkersFeature
 
 struct StepsBench: Benchmark {
     static let configuration = CommandConfiguration(
-        commandName: "steps", abstract: "How fast jobs with steps are, beside DBOS, and what sleeping jobs cost the others.",
+        commandName: "steps",
+        abstract: "How fast jobs with steps are, beside DBOS, and what sleeping jobs cost the others.",
         discussion: """
             latency: one job with no-op steps at a time, from its publish to its result. throughput: many such jobs at once. Both \
             measure one Swift worker, one pull worker in Python, and DBOS, in turns and on the same database. DBOS calls its \
@@ -115,7 +116,9 @@ struct StepsBench: Benchmark {
         if system == .swift { return try await run(count, atOnce: atOnce, of: NoopParameters.type, keys, lab) }
         let child = try ChildProcess.start(
             executable: python,
-            arguments: ["-B", script, system.rawValue, "--steps", "\(steps)", "--jobs", "\(count)", "--at-once", "\(atOnce)"],
+            arguments: [
+                "-B", script, system.rawValue, "--steps", "\(steps)", "--jobs", "\(count)", "--at-once", "\(atOnce)",
+            ],
             environment: environment, output: .capture)
         func ended() -> any Error { failure("\(system.rawValue) has failed: \(child.capturedOutput.suffix(1_000))") }
         if system == .dbos {
