@@ -103,7 +103,8 @@ public struct JobRunner: Sendable {
             let steps = AttemptLedger.steps(in: memory, token: token)
             let context = JobContext(
                 type: job.type, key: job.key, attempt: attempt, token: token,
-                subject: job.subject, traceparent: job.traceparent, locks: locks, limits: limits, workflows: workflows,
+                subject: job.subject, traceparent: job.traceparent, run: job.run, locks: locks, limits: limits,
+                workflows: workflows,
                 steps: steps,
                 report: { report in progress.value.withLock { $0.append(report) } })
             let began = ContinuousClock.now
