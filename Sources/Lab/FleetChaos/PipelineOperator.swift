@@ -133,7 +133,7 @@ final class PipelineOperator: Sendable {
             let hasHappened = target.fence(pipeline.key(.order), upTo: order.token, askingFor: step)
             _ = try await store.resolve(
                 pipeline.identity(.order), as: hasHappened ? .succeeded(output: "null") : .retry, reason: "chaos",
-                token: order.token, step: step)
+                step: step, token: order.token)
         }
         return false
     }
