@@ -138,6 +138,17 @@ extension FleetStore {
             }, signalCount: signals.first?.get("total", as: Int.self) ?? 0)
     }
 
+    /// The children of a job's latest calls, and the number of all its calls. A child that is not in the ledger is `absent`.
+    package func calls(of job: JobIdentity, atMost count: Int) async throws
+        -> (children: [(job: String, type: String?, state: String)], total: Int)
+    {
+        let rows = try await pool.execute(SQL.calledJobs, [.text(job.subsystem), .text(job.key), .int64(Int64(count))])
+        let children = try rows.map { row -> (job: String, type: String?, state: String) in
+            try (row.get("child"), row.get("type"), row.get("state"))
+        }
+        return (children, try rows.first?.get("total", as: Int.self) ?? 0)
+    }
+
     /// The steps of a job in their order, with their whole results. A page ends early if the results are large.
     ///
     /// - Returns: also the value of `after` for the next page, or nil after the last one.

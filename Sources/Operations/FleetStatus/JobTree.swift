@@ -27,6 +27,8 @@ package struct JobTree: Encodable, Sendable {
 
     let job: String
     package let upstream, downstream: [Line]
+    /// The children of its latest calls.
+    let calls: [Line]
 
     package init(_ job: JobIdentity, _ store: FleetStore) async throws {
         self.job = job.description
@@ -34,11 +36,14 @@ package struct JobTree: Encodable, Sendable {
         try await up.follow(job, depth: 0)
         try await down.follow(job, depth: 0)
         (upstream, downstream) = (up.lines, down.lines)
+        let (children, total) = try await store.calls(of: job, atMost: 20)
+        let earlier = total > children.count ? [Line(depth: 0, count: total - children.count, note: "not shown")] : []
+        calls = earlier + children.map { Line(depth: 0, job: $0.job, type: $0.type, state: $0.state) }
     }
 
     /// The trees that are not empty, with their titles.
     package var parts: [(title: String, lines: [Line])] {
-        [(title: "Runs after", lines: upstream), (title: "Runs before", lines: downstream)].filter { !$0.lines.isEmpty }
+        [(title: "Runs after", lines: upstream), (title: "Runs before", lines: downstream), (title: "Calls", lines: calls)].filter { !$0.lines.isEmpty }
     }
 
     package var text: PrintableText {

@@ -49,6 +49,21 @@ where coalesce(bytes_before, 0) < $6::int8
 order by number
 limit $5::int8;
 
+-- name: calledJobs
+-- The children of a job's latest calls, in their order. $1 subsystem, $2 key, $3 at most
+select s.child_subsystem || '/' || s.child_key as child, c.type, coalesce(c.state, 'absent') as state, s.total
+from (
+    select number, child_subsystem, child_key, count(*) over () as total
+    from gaia.step where key = $2 and subsystem = $1 and kind = 'call'
+    order by number desc
+    limit $3::int8
+) s
+left join lateral (
+    select type, coalesce(gaia.wait_of(subsystem, key, not_before), state) as state
+    from gaia.job where subsystem = s.child_subsystem and key = s.child_key offset 0
+) c on true
+order by s.number;
+
 -- name: unreadSignals
 -- $1 subsystem, $2 key, $3 signals at most, $4 the bytes of a whole payload at most
 select name, signal_key, sent_at, case when octet_length(payload) <= $4::int8 then payload else left(payload, 200) end as value,
