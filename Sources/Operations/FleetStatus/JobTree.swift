@@ -43,7 +43,10 @@ package struct JobTree: Encodable, Sendable {
 
     /// The trees that are not empty, with their titles.
     package var parts: [(title: String, lines: [Line])] {
-        [(title: "Runs after", lines: upstream), (title: "Runs before", lines: downstream), (title: "Calls", lines: calls)].filter { !$0.lines.isEmpty }
+        [
+            (title: "Runs after", lines: upstream), (title: "Runs before", lines: downstream),
+            (title: "Calls", lines: calls),
+        ].filter { !$0.lines.isEmpty }
     }
 
     package var text: PrintableText {
