@@ -217,8 +217,7 @@ package final class AttemptSteps: Sendable {
                 do {
                     return try await LimitBound.$waitDefault.withValue(LimitBound.waitLong) { try await body() }
                 } catch {
-                    hadNoEffect =
-                        (error as? JobFailure).map { $0.kind != .unsafe } ?? (error is JobSnooze || error is LimitError)
+                    hadNoEffect = (error as? JobFailure).map { $0.kind != .unsafe } ?? (error is JobSnooze)
                     throw error
                 }
             }

@@ -161,7 +161,6 @@ struct AttemptStepsTests {
     func forgotten() async throws {
         let errors: [(any Error, String)] = [
             (JobFailure(.transient, code: "busy", message: ""), "transient busy"), (JobSnooze(for: .zero), "snoozed"),
-            (LimitError.closed(name: "bank", reopens: .seconds(1)), "throttled limit.closed"),
         ]
         for (error, expected) in errors {
             let script = Script()
@@ -174,6 +173,20 @@ struct AttemptStepsTests {
             #expect(outcome == expected)
             #expect(script.log.value == ["start a", "forget a"])
         }
+    }
+
+    @Test(
+        "A limit that is used up inside an at-most-once step does not let it run again, because its effect may have come first"
+    )
+    func limitInside() async throws {
+        let script = Script()
+        let outcome = try await script.run { context in
+            try await context.step("a", isRepeatable: false) { () -> Int in
+                throw LimitError.closed(name: "bank", reopens: .seconds(1))
+            }
+        }
+        #expect(outcome == "unsafe step.indeterminate")
+        #expect(script.log.value == ["start a"])
     }
 
     @Test(
