@@ -11,6 +11,8 @@ public struct EnqueuedJob: Sendable, Equatable {
     public let before: String?
     /// Whether any end of it is enough for the job in ``before``.
     public let always: Bool
+    /// Whether the job in ``before`` runs only after a failure.
+    public let onFailure: Bool
 
     /// Its parameters, decoded as a worker decodes them.
     public func parameters<Parameters: JobParameters>(as type: Parameters.Type) throws -> Parameters {
@@ -29,23 +31,31 @@ extension UpstreamResult {
             job: Upstream.identity(job), state: .succeeded, output: RawJSON(PayloadCoding.encode(output)))
     }
 
-    /// An upstream job that has ended in another way. A handler sees such jobs only with `always`.
-    public static func failed(_ job: String, state: JobState = .discarded) throws -> UpstreamResult {
-        UpstreamResult(job: try Upstream.identity(job), state: state, output: nil)
+    /// An upstream job that has ended in another way. A handler sees such jobs only with `always` or `onFailure`.
+    public static func failed(
+        _ job: String, state: JobState = .discarded, code: String = "error", message: String = "it failed"
+    ) throws -> UpstreamResult {
+        UpstreamResult(job: try Upstream.identity(job), state: state, output: nil, code: code, message: message)
     }
 }
 
 /// Takes the place of the ledger for the attempts of one job.
 final class RecordedWorkflows: JobWorkflows {
     private let results: [UpstreamResult]
+    private let failures: [UpstreamResult]
     private let recorded = Mutex<(jobs: [EnqueuedJob], documents: [JobIdentity: JobDocument])>(([], [:]))
 
-    init(upstream: [UpstreamResult]) { results = upstream.sorted { $0.job < $1.job } }
+    /// - Parameter earlier: the jobs further up.
+    init(upstream: [UpstreamResult], earlier: [UpstreamResult] = []) {
+        results = upstream.sorted { $0.job < $1.job }
+        let failed = (upstream + earlier).filter { $0.error != nil && $0.error?.code != "not-needed" }.sorted { $0.job < $1.job }
+        failures = failed.filter { $0.state != .cancelled } + failed.filter { $0.state == .cancelled }
+    }
 
     var enqueued: [EnqueuedJob] { recorded.withLock { $0.jobs } }
 
     func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by context: JobContext
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by context: JobContext
     ) throws {
         try recorded.withLock { recorded in
             // A copy, because the ledger takes all jobs or none.
@@ -65,11 +75,13 @@ final class RecordedWorkflows: JobWorkflows {
                         "the key '\(job.key)' belongs to another job; use another key for this job")
                 }
                 changed.documents[job.identity] = document
-                changed.jobs.append(EnqueuedJob(job: job, after: after, before: next?.description, always: always))
+                changed.jobs.append(EnqueuedJob(job: job, after: after, before: next?.description, always: always, onFailure: onFailure))
             }
             recorded = changed
         }
     }
+
+    func failures(before _: JobIdentity, atMost count: Int) -> [UpstreamResult] { Array(failures.prefix(count)) }
 
     func upstreams(of _: JobIdentity, from first: JobIdentity?, atMost count: Int) -> [UpstreamResult] {
         Array(results.drop { result in first.map { result.job < $0 } ?? false }.prefix(count))

@@ -3,7 +3,7 @@ import FleetStore
 import Synchronization
 
 /// Releases, blocks or cancels the jobs that wait for other jobs. It compares all open dependencies with the ledger, a page at a
-/// time and over and over. So there is no message or counter that a crash could lose, and a completion has nothing to report.
+/// time and over and over. So it finds whatever `WakeDuty` was not told, and there is no counter that a crash could lose.
 final class WorkflowDuty: Duty {
     private let store: FleetStore
     private let poll: Duration

@@ -84,7 +84,7 @@ public struct JobContext: Sendable {
     let locks: any JobLocks
     /// Rate and concurrency limits that the whole fleet shares.
     public let limits: any JobLimits
-    /// Used by ``enqueue(_:after:before:always:)`` and ``upstream(_:)``.
+    /// Used by ``enqueue(_:after:before:always:onFailure:)`` and ``upstream(_:)``.
     let workflows: (any JobWorkflows)?
     /// Used by steps, sleeps, signals and calls.
     let steps: AttemptSteps?

@@ -4,16 +4,25 @@ import JSONText
 public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
     /// The job, as `SUBSYSTEM/KEY`. It does not have to exist yet.
     public let job: String
-    /// Whether any end of that job is enough. Otherwise it must succeed.
+    /// Whether to wait only until that job, and all jobs before it, have ended or need an operator. Otherwise it must succeed.
     public let always: Bool
+    /// Whether to wait as with ``always``, and then to run only if one of the jobs that are named in this way has not succeeded.
+    public let onFailure: Bool
 
-    /// The most entries in one `after`. Handlers can add more with ``JobContext/enqueue(_:after:before:always:)``.
+    /// The most entries in one `after`. Handlers can add more with ``JobContext/enqueue(_:after:before:always:onFailure:)``.
     package static let countMax = 100_000
 
     /// Names a job as `SUBSYSTEM/KEY`. The name is checked when the waiting job is sent.
-    public init(_ job: String, always: Bool = false) { (self.job, self.always) = (job, always) }
+    public init(_ job: String, always: Bool = false) { self.init(job, always: always, onFailure: false) }
     /// Takes the `identity` of a job, a handle or a context.
     public init(_ job: JobIdentity, always: Bool = false) { self.init(job.description, always: always) }
+    /// Names a job as `SUBSYSTEM/KEY` after whose failure the waiting job runs.
+    public init(_ job: String, onFailure: Bool) { self.init(job, always: false, onFailure: onFailure) }
+    /// The same with the `identity` of a job, a handle or a context.
+    public init(_ job: JobIdentity, onFailure: Bool) { self.init(job.description, onFailure: onFailure) }
+    package init(_ job: String, always: Bool, onFailure: Bool) {
+        (self.job, self.always, self.onFailure) = (job, always, onFailure)
+    }
     /// Names a job as `SUBSYSTEM/KEY` that must succeed.
     public init(stringLiteral job: String) { self.init(job) }
 
@@ -29,18 +38,26 @@ public struct Upstream: Sendable, Hashable, ExpressibleByStringInterpolation {
         }
         var list: [Upstream] = []
         for element in elements {
-            var (name, always): (String?, Bool?) = (nil, false)
+            var (name, always, onFailure): (String?, Bool?, Bool?) = (nil, false, false)
             if element.first == UInt8(ascii: "\"") {
                 name = JSONString.text(element)
             } else {
                 let fields = try DocumentFields(
-                    element, of: "an entry of 'after'", known: ["job", "always"], otherwise: form)
+                    element, of: "an entry of 'after'", known: ["job", "always", "on_failure"], otherwise: form)
                 name = try fields.string("job")
                 if let word = fields["always"] { always = Bool(String(Substring(word))) }
+                if let word = fields["on_failure"] { onFailure = Bool(String(Substring(word))) }
             }
-            guard let name, let always else { throw InvalidJobDocument(form) }
+            guard let name, let always, let onFailure else { throw InvalidJobDocument(form) }
             _ = try identity(name)
-            list.append(Upstream(name, always: always))
+            if always, onFailure {
+                throw InvalidJobDocument("an entry of 'after' can have 'always' or 'on_failure', not both")
+            }
+            list.append(Upstream(name, always: always, onFailure: onFailure))
+        }
+        let failing = Set(list.lazy.filter(\.onFailure).map { ExactText($0.job) })
+        if !failing.isEmpty, let mixed = list.first(where: { !$0.onFailure && failing.contains(ExactText($0.job)) }) {
+            throw InvalidJobDocument("'after' names \(mixed.job) with and without 'on_failure'; name it once")
         }
         return list
     }
@@ -76,6 +93,7 @@ extension [Upstream] {
             json.beginObject()
             json.member("job", upstream.job)
             if upstream.always { json.member("always", json: "true") }
+            if upstream.onFailure { json.member("on_failure", json: "true") }
             json.endObject()
             return json.text
         }
@@ -87,14 +105,23 @@ extension [Upstream] {
 public struct UpstreamResult: Sendable, Equatable {
     /// The upstream job.
     public let job: JobIdentity
-    /// Its state now. Without `always` it is `succeeded`. A dead-lettered job is `discarded`. Nil if the ledger no longer has the job.
+    /// Its state now. Without `always` or `onFailure` it is `succeeded`. A dead-lettered job is `discarded`, and a blocked one is
+    /// `scheduled`. Nil if the ledger does not have the job.
     public let state: JobState?
     /// Nil unless the job succeeded.
     public let output: RawJSON?
+    /// Its last error, if it has ended without success. The kind is `unsafe` for an indeterminate job, and otherwise `permanent`.
+    public let error: JobFailure?
 
-    package init(job: JobIdentity, state: JobState?, output: RawJSON?) {
+    package init(job: JobIdentity, state: JobState?, output: RawJSON?, code: String? = nil, message: String? = nil) {
         (self.job, self.state, self.output) = (job, state, output)
+        error =
+            state?.isFinal == true && state != .succeeded
+            ? JobFailure(state == .indeterminate ? .unsafe : .permanent, code: code ?? "", message: message ?? "") : nil
     }
+
+    /// The most jobs that ``JobContext/upstreamFailures()`` returns.
+    package static let failuresMax = 1_000
 
     /// Decodes the output.
     ///
@@ -132,14 +159,16 @@ public enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
 
 /// What handlers need for workflows. A worker uses the ledger, and a `JobRunner` of `GAIAFleetTesting` uses its memory.
 package protocol JobWorkflows: Sendable {
-    /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:)``.
+    /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:onFailure:)``.
     func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by attempt: JobContext)
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by attempt: JobContext)
         async throws
     /// The upstream jobs of a job, ordered by subsystem and key.
     ///
     /// - Parameter first: leaves out the jobs before this one.
     func upstreams(of job: JobIdentity, from first: JobIdentity?, atMost count: Int) async throws -> [UpstreamResult]
+    /// See ``JobContext/upstreamFailures()``.
+    func failures(before job: JobIdentity, atMost count: Int) async throws -> [UpstreamResult]
 }
 
 extension JobContext {
@@ -174,10 +203,14 @@ extension JobContext {
     ///   - next: a job, as `SUBSYSTEM/KEY`, that must wait for these jobs. It must already wait for the running job, directly or
     ///     through others. That is what keeps it from starting too early.
     ///   - always: whether any end of these jobs is enough for `next`.
+    ///   - onFailure: the same, but `next` runs only after a failure: see ``Upstream/onFailure``.
     /// - Throws: ``WorkflowError``; ``ClaimLost`` if this attempt no longer owns its job.
     public func enqueue(
-        _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false
+        _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false, onFailure: Bool = false
     ) async throws {
+        if always && onFailure || (always || onFailure) && next == nil {
+            throw WorkflowError.invalid("no job was enqueued: give either 'always' or 'onFailure', and only with 'before'")
+        }
         if jobs.isEmpty { return }
         try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
             if let flaw = after.flaw(for: jobs) { throw WorkflowError.invalid("no job was enqueued: \(flaw)") }
@@ -194,7 +227,7 @@ extension JobContext {
             }
             for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
                 let part = Array(documents[start...].prefix(Self.jobsPerWrite))
-                try await ledger.enqueue(part, after: after, before: identity, always: always, by: self)
+                try await ledger.enqueue(part, after: after, before: identity, always: always, onFailure: onFailure, by: self)
             }
         }
     }
@@ -209,6 +242,14 @@ extension JobContext {
         guard let result = try await ledger.upstreams(of: identity, from: wanted, atMost: 1).first, result.job == wanted
         else { throw WorkflowError.invalid("\(identity) has not waited for \(job); add it to 'after'") }
         return result
+    }
+
+    /// What has failed before this job, however far up: the jobs that are discarded, indeterminate or cancelled, each with its
+    /// ``UpstreamResult/error``. It returns at most 1,000, and the cancelled ones come last.
+    ///
+    /// - Throws: ``WorkflowError``.
+    public func upstreamFailures() async throws -> [UpstreamResult] {
+        try await ledger.failures(before: identity, atMost: UpstreamResult.failuresMax)
     }
 
     /// Calls `body` with the result of each job that this job has waited for, ordered by subsystem and key. It reads a hundred at

@@ -22,6 +22,8 @@ package struct RelatedJobs: Sendable {
     /// A ``JobState``, `waiting` (for other jobs), `blocked`, `dead-lettered` or `absent`.
     package let state: String
     package let always: Bool
+    /// Then ``always`` is true too.
+    package let onFailure: Bool
     package let count: Int
     package let examples: [JobIdentity]
 }
@@ -49,7 +51,7 @@ extension FleetStore {
     ) async throws -> DependencyReview {
         let position = [previous?.job, previous?.upstream].flatMap { [$0?.subsystem ?? "", $0?.key ?? ""] }
         var last: Dependency?
-        var (changed, verdicts, unchecked): ([Dependency], [String], [Dependency]) = ([], [], [])
+        var (changed, unchecked): ([Dependency], [Dependency]) = ([], [])
         for row in try await pool.execute(SQL.dependencyReview, position.map { .text($0) } + [.limit(limit)]) {
             let dependency = try Dependency(
                 job: JobIdentity(subsystem: row.get("subsystem"), key: row.get("key")),
@@ -60,7 +62,6 @@ extension FleetStore {
                 unchecked.append(dependency)
             } else {
                 changed.append(dependency)
-                verdicts.append(verdict)
             }
         }
         func arguments(_ list: [Dependency]) -> [PostgresValue] {
@@ -71,8 +72,7 @@ extension FleetStore {
         }
         var jobs: Int64 = 0
         if !changed.isEmpty {
-            jobs = try await pool.execute(SQL.dependencySettle, arguments(changed) + [.textArray(verdicts)]).only().get(
-                0)
+            jobs = try await pool.execute(SQL.dependencySettle, arguments(changed)).only().get(0)
         }
         if !unchecked.isEmpty { try await pool.execute(SQL.dependencyCycles, arguments(unchecked)) }
         return DependencyReview(last: last, hasChanged: jobs > 0)
@@ -89,15 +89,19 @@ extension FleetStore {
             let keys = try RawJSON(row.get("examples", as: String.self)).elements?.compactMap(\.string) ?? []
             return try RelatedJobs(
                 subsystem: subsystem, type: row.get("type"), state: row.get("state"), always: row.get("always"),
-                count: row.get("jobs"), examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
+ onFailure: row.get("on_failure"),                count: row.get("jobs"), examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
         }
         return (groups, try rows.first?.get("total", as: Int.self) ?? 0)
     }
 
-    /// The nearest blocked job that a job waits for, directly or through others.
-    package func blockedUpstream(of job: JobIdentity) async throws -> JobIdentity? {
-        try await pool.execute(SQL.blockedUpstream, [.text(job.subsystem), .text(job.key)]).first.map {
-            try JobIdentity(subsystem: $0.get(0), key: $0.get(1))
+    /// Follows the dependencies that block a job, or else those that keep it waiting, as far up as they go.
+    ///
+    /// - Returns: the last job on that way, and the job that waits for it.
+    package func holdingUpstream(
+        of job: JobIdentity, isBlocking: Bool
+    ) async throws -> (cause: JobIdentity, next: JobIdentity)? {
+        try await pool.execute(SQL.holdingUpstream, [.text(job.subsystem), .text(job.key), .bool(isBlocking)]).first.map {
+            try (JobIdentity(subsystem: $0.get(0), key: $0.get(1)), JobIdentity(subsystem: $0.get(2), key: $0.get(3)))
         }
     }
 
@@ -126,13 +130,13 @@ package final class LedgerWorkflows: JobWorkflows {
     package init(store: FleetStore) { self.store = store }
 
     package func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, by attempt: JobContext
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by attempt: JobContext
     ) async throws {
         func text(_ value: String?) -> PostgresValue { value.map { .text($0) } ?? .null }
         let arguments: [PostgresValue] = [
             .text(attempt.type.subsystem), .text(attempt.key), .int64(attempt.token), text(attempt.traceparent),
             .text("[\(jobs.map(\.line).joined(separator: ","))]"), .text(after.document),
-            text(next?.subsystem), text(next?.key), .bool(always),
+            text(next?.subsystem), text(next?.key), .bool(always), .bool(onFailure),
         ]
         let (ended, end) = AsyncStream.makeStream(of: Never.self)
         // One write at a time. Otherwise many handlers could keep all connections busy until the worker's lease has ended.
@@ -172,15 +176,24 @@ package final class LedgerWorkflows: JobWorkflows {
         of job: JobIdentity, from first: JobIdentity?, atMost count: Int
     ) async throws -> [UpstreamResult] {
         let names = [job.subsystem, job.key, first?.subsystem ?? "", first?.key ?? ""]
-        return try await execute(SQL.upstreamResults, names.map { .text($0) } + [.limit(count)]).map { row in
-            try UpstreamResult(
-                job: JobIdentity(subsystem: row.get(0), key: row.get(1)),
-                state: row.get(2, as: String?.self).flatMap(JobState.init(rawValue:)),
-                output: row.get(3, as: String?.self).map(RawJSON.init(unchecked:)))
-        }
+        return try await execute(SQL.upstreamResults, names.map { .text($0) } + [.limit(count)]).map(Self.result)
     }
 
-    /// Both statements are harmless to repeat, also if it is unknown whether they were committed.
+    package func failures(before job: JobIdentity, atMost count: Int) async throws -> [UpstreamResult] {
+        try await execute(SQL.upstreamFailures, [.text(job.subsystem), .text(job.key), .limit(count)]).map(Self.result)
+    }
+
+    private static func result(_ row: PostgresRow) throws -> UpstreamResult {
+        let job = try JobIdentity(subsystem: row.get(0), key: row.get(1))
+        let isMessage = try row.get(6, as: Bool.self)
+        return try UpstreamResult(
+            job: job, state: row.get(2, as: String?.self).flatMap(JobState.init(rawValue:)),
+            output: row.get(3, as: String?.self).map(RawJSON.init(unchecked:)),
+            code: isMessage ? "dead-lettered" : row.get(4, as: String?.self),
+            message: isMessage ? "its message was dead-lettered; see: gaia dead show \(job)" : row.get(5, as: String?.self))
+    }
+
+    /// The statements are harmless to repeat, also if it is unknown whether they were committed.
     private func execute(_ statement: PostgresStatement, _ arguments: [PostgresValue]) async throws -> PostgresRows {
         do {
             return try await RetryLoop(limit: Self.patience)(isHopeless: { ($0 as? PostgresError)?.isTransient != true }

@@ -216,23 +216,31 @@ package struct JobExplainer: Sendable {
         let (groups, total) = try await store.related(to: job, upstream: true)
         let orphan =
             try await store.leader()?.leads == true ? "" : " There is no leader to release it: start gaia dispatcher."
+        if let reason = groups.first.flatMap(blockage) { return ("blocked", "It is blocked, because \(reason)\(orphan)") }
+        if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: true) {
+            let reason =
+                try await store.related(to: next, upstream: true).groups.first.flatMap(blockage)
+                ?? "\(cause) cannot go on without an operator. See: gaia job explain \(cause)."
+            return ("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)\(orphan)")
+        }
         let open = groups.filter { group in
-            let hasEnded = group.state == "dead-lettered" || JobState(rawValue: group.state)?.isFinal == true
-            return group.state != "succeeded" && !(group.always && hasEnded)
+            let hasStopped = ["dead-lettered", "blocked"].contains(group.state) || JobState(rawValue: group.state)?.isFinal == true
+            return group.state != "succeeded" && !(group.always && hasStopped)
         }
         guard let first = open.first, let example = first.examples.first else {
+            if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: false), next != job {
+                return (
+                    "waiting-for-jobs",
+                    "It runs last, and \(cause) can still run before it. See: gaia job explain \(cause).\(orphan)"
+                )
+            }
             return ("due", "The jobs that it waited for have ended; the dispatcher will release it.\(orphan)")
-        }
-        if let reason = blockage(first) { return ("blocked", "It is blocked, because \(reason)\(orphan)") }
-        if let blocked = try await store.blockedUpstream(of: job),
-            let reason = try await store.related(to: blocked, upstream: true).groups.first.flatMap(blockage)
-        {
-            return ("blocked", "It waits for \(blocked), which is blocked, because \(reason)\(orphan)")
         }
         let state =
             first.state == "absent"
             ? "not in the ledger: it may be in a queue (see: gaia job explain \(example)). "
-                + "If it does not arrive within a week, this job is cancelled"
+                + "If it does not arrive within a week\(example.key.hasPrefix("cron/") ? " of its tick" : ""), "
+                + (first.always ? "this job no longer waits for it" : "this job is cancelled")
             : first.state
         let count = Format.count(open.map(\.count).reduce(0, +))
         return (

@@ -12,12 +12,13 @@ package struct JobTree: Encodable, Sendable {
         package var job: String?
         package var count = 1
         package var type, state: String?
-        var always = false
+        /// `always` or `on failure`.
+        var condition: String?
         /// What the tree leaves out here.
         var note: String?
 
         /// What follows the name and the state.
-        package var details: String { [type, always ? "always" : nil, note].compactMap { $0 }.joined(separator: ", ") }
+        package var details: String { [type, condition, note].compactMap { $0 }.joined(separator: ", ") }
 
         package var text: PrintableText {
             let words = [job ?? Format.jobs(count), state ?? "", details].filter { !$0.isEmpty }
@@ -74,7 +75,7 @@ package struct JobTree: Encodable, Sendable {
             var left = total
             for group in groups where lines.count < Self.linesMax {
                 left -= group.count
-                var line = Line(depth: depth, type: group.type, state: group.state, always: group.always)
+                var line = Line(depth: depth, type: group.type, state: group.state, condition: group.onFailure ? "on failure" : group.always ? "always" : nil)
                 var examples = group.examples
                 if group.count > examples.count {
                     examples = Array(examples.prefix(2))

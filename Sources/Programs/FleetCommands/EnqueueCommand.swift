@@ -46,6 +46,10 @@ struct EnqueueCommand: AsyncParsableCommand {
         name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key")
     )
     var after: [String] = []
+    @Option(name: .long, help: ArgumentHelp("Run after this job, also if it fails or is blocked; you can repeat it.", valueName: "subsystem/key"))
+    var alwaysAfter: [String] = []
+    @Option(name: .long, help: ArgumentHelp("Run only if this job does not succeed; you can repeat it.", valueName: "subsystem/key"))
+    var onFailureOf: [String] = []
     @Option(
         name: .customLong("run"),
         help: ArgumentHelp("The run of the job, or of the lines of the file that name none.", valueName: "run"))
@@ -60,11 +64,15 @@ struct EnqueueCommand: AsyncParsableCommand {
     @Flag(name: .long, help: "Print JSON.")
     var json = false
 
+    private var upstream: [Upstream] {
+        after.map { Upstream($0) } + alwaysAfter.map { Upstream($0, always: true) } + onFailureOf.map { Upstream($0, onFailure: true) }
+    }
+
     func validate() throws {
         if (type == nil) == (file == nil) {
             throw ValidationError("use either --type for one job, or --file for many")
         }
-        if file != nil, wait || key != nil || payload != nil || delay != nil || !after.isEmpty || !options.isEmpty {
+        if file != nil, wait || key != nil || payload != nil || delay != nil || !upstream.isEmpty || !options.isEmpty {
             throw ValidationError(
                 "--key, --payload, --delay, --after, --wait and the options of a job are for a single job; in a file, set them per line"
             )
@@ -137,7 +145,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         line.member("payload", json: text)
         if let runName { line.member("run", runName) }
         if let delay { line.member("delay_ms", delay.milliseconds) }
-        if !after.isEmpty { line.member("after", json: JSONValue.array(after.map { .string($0) }).text()) }
+        if !upstream.isEmpty { line.member("after", json: upstream.document) }
         line.endObject()
         let document: JobDocument
         do {

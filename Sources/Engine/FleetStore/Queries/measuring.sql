@@ -22,4 +22,4 @@ where subsystem = 'gaia' and key = md5(n::text);
 
 -- name: dependencyOpen
 -- Whether the leader has any dependency left to review.
-select exists (select from gaia.dependency where state in ('waiting', 'blocked'));
+select exists (select from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy');

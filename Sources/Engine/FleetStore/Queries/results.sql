@@ -2,7 +2,7 @@
 
 -- name: complete
 -- Completes attempts, each only if its worker, epoch and token still own the job. A job without a row in the answer was fenced: its outcome is
--- ignored. The same statement schedules retries.
+-- ignored. The same statement schedules retries, and has the leader look at the jobs that wait for these.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms, $8 spends attempt,
 -- $9 worker, $10 epoch
 with outcome as (
@@ -30,7 +30,10 @@ with outcome as (
     on conflict (subsystem, key) do update
     set due_at = excluded.due_at, reason = 'retry', worker = null, epoch = null
 )
-select subsystem, key, attempt, finished_at from settled;
+select subsystem, key, attempt, finished_at, case when exists (
+    select from gaia.dependency d where d.upstream_subsystem || '/' || d.upstream_key = s.subsystem || '/' || s.key offset 0)
+    then gaia.wake_dependents(subsystem, key) end as has_dependents
+from settled s;
 
 -- name: readBack
 -- After a commit whose answer was lost: which completions took effect? Only the owner of a claim can have ended the job.

@@ -37,25 +37,46 @@ returning j.subsystem, j.key;
 
 -- name: fanOut
 -- $1 subsystem, $2 key and $3 token of the attempt, $4 traceparent, $5 jobs, $6 what they wait for, $7 subsystem and $8 key of the
--- job that waits for them, or null, $9 always
-select gaia.fan_out($1, $2, $3, $4, $5::text::jsonb, $6::text::jsonb, $7, $8, $9) as answer;
+-- job that waits for them, or null, $9 always, $10 on_failure
+select gaia.fan_out($1, $2, $3, $4, $5::text::jsonb, $6::text::jsonb, $7, $8, $9, $10) as answer;
 
 -- name: upstreamResults
 -- A page of the jobs that a job has waited for, with their outputs. A dead-lettered job counts as discarded.
 -- $1 subsystem, $2 key, $3 subsystem and $4 key of the first upstream job, $5 at most
 select d.upstream_subsystem, d.upstream_key,
     coalesce(u.state, (select 'discarded' from gaia.dead_letter where subsystem = d.upstream_subsystem and key = d.upstream_key)),
-    u.output
+    u.output, u.errors -> -1 ->> 'code', u.errors -> -1 ->> 'message', u.state is null
 from (
     select upstream_subsystem, upstream_key from gaia.dependency
-    where subsystem = $1 and key = $2 and (upstream_subsystem, upstream_key) >= ($3, $4)
+    where subsystem = $1 and key = $2 and (upstream_subsystem, upstream_key) >= ($3, $4) and not is_call
     order by upstream_subsystem, upstream_key
     limit $5::int8
 ) d
 left join lateral (
-    select state, output from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
+    select state, output, errors from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
 ) u on true
 order by d.upstream_subsystem, d.upstream_key;
+
+-- name: upstreamFailures
+-- The jobs before a job, however far up, that have ended without success. Cancelled ones come last. The columns are those of
+-- `SQL.upstreamResults`.
+-- $1 subsystem, $2 key, $3 at most
+with recursive earlier (subsystem, key) as (
+    select upstream_subsystem, upstream_key from gaia.dependency
+    where subsystem || '/' || key = $1::text || '/' || $2::text and progress <> 'done' and not is_call
+    union
+    select d.* from earlier n, lateral (
+        select upstream_subsystem, upstream_key from gaia.dependency
+        where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' offset 0) d
+)
+select n.subsystem, n.key, coalesce(u.state, 'discarded'), null::text, u.errors -> -1 ->> 'code', u.errors -> -1 ->> 'message',
+    u.state is null
+from earlier n
+left join lateral (select state, errors from gaia.job where subsystem = n.subsystem and key = n.key offset 0) u on true
+where u.state in ('discarded', 'indeterminate', 'cancelled') and not gaia.is_not_needed(u.state, u.errors)
+   or u.state is null and exists (select from gaia.dead_letter where subsystem = n.subsystem and key = n.key offset 0)
+order by u.state is not distinct from 'cancelled', n.subsystem, n.key
+limit $3::int8;
 
 -- name: followWakes
 -- $1 term, $2 rows at most
@@ -63,59 +84,36 @@ select (w).followed::int8, (w).has_more, (w).failure
 from (select gaia.follow_wakes($2::int8::int4) as w from gaia.leader where term = $1 offset 0) round;
 
 -- name: dependencyReview
--- Compares a page of open dependencies with the ledger. It only reads. Returns those that need a change, with a verdict, and the
--- last one of a full page. The verdict is the new state of the dependency, or why its job must be cancelled ('cancelled',
--- 'dropped', 'absent'), or 'unchecked' if it could be part of a cycle.
+-- Compares a page of open dependencies with the ledger. It only reads. Returns those that need a change ('outdated') or could be part
+-- of a cycle ('unchecked'), and the last one of a full page.
 -- $1 to $4 the dependency before the first, $5 the size of a page
 with page as materialized (
-    select *, row_number() over (order by subsystem, key, upstream_subsystem, upstream_key) = $5::int8 as is_last
+    select d, row_number() over (order by subsystem, key, upstream_subsystem, upstream_key) = $5::int8 as is_last
     from (
-        select * from gaia.dependency
-        where state in ('waiting', 'blocked') and (subsystem, key, upstream_subsystem, upstream_key) > ($1, $2, $3, $4)
+        select d, subsystem, key, upstream_subsystem, upstream_key from gaia.dependency d
+        where (state in ('waiting', 'blocked') or progress = 'busy')
+          and (subsystem, key, upstream_subsystem, upstream_key) > ($1, $2, $3, $4)
         order by subsystem, key, upstream_subsystem, upstream_key
         limit $5::int8
-    ) d
+    ) open
 ), judged as materialized (
-    select d.subsystem, d.key, d.upstream_subsystem, d.upstream_key, d.is_last, nullif(case
-        when j.not_before is distinct from gaia.never() then 'closed'
-        when u.state = 'succeeded' or d.always and u.state in ('discarded', 'cancelled', 'indeterminate') then 'met'
-        when u.state = 'cancelled' then 'cancelled'
-        -- An operator has dropped it, or has resolved it as discarded.
-        when u.state = 'discarded' and not exists (
-            select from gaia.discarded_job f where f.subsystem = d.upstream_subsystem and f.key = d.upstream_key offset 0)
-        then 'dropped'
-        when u.state in ('discarded', 'indeterminate') then 'blocked'
-        when m.verdict is not null then case when d.always then 'met' else m.verdict end
-        when u.state is null and d.state = 'waiting' and d.since < now() - interval '7 days' then 'absent'
-        when u.not_before = gaia.never() and d.state = 'waiting' and not d.acyclic then 'unchecked'
-        else 'waiting' end, d.state) as verdict
-    from page d
-    left join lateral (select not_before from gaia.job where subsystem = d.subsystem and key = d.key offset 0) j on true
-    left join lateral (
-        select state, not_before from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
-    ) u on true
-    left join lateral (
-        select case
-            when dropped_at is not null then 'dropped'
-            when exists (select from gaia.cancellation c where c.subsystem = l.subsystem and c.key = l.key offset 0) then 'cancelled'
-            else 'blocked' end as verdict
-        from gaia.dead_letter l
-        where u.state is null and subsystem = d.upstream_subsystem and key = d.upstream_key
-          and (dropped_at is null or dropped_at >= d.since or d.state = 'blocked')
-        offset 0
-    ) m on true
+    select (d).subsystem, (d).key, (d).upstream_subsystem, (d).upstream_key, is_last, case
+        when (v.verdict, v.progress) <> ((d).state, (d).progress) or v.has_ignored then 'outdated'
+        when v.can_be_cycle then 'unchecked' end as verdict
+    from page, gaia.judge(d) v
 )
 select * from judged where verdict is not null or is_last;
 
 -- name: dependencySettle
--- Applies verdicts of `SQL.dependencyReview`, job by job. Returns the number of jobs whose dependencies have changed.
--- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key, $6 verdict
-select count(*) filter (where gaia.settle_dependencies(subsystem, key, subsystems, keys, verdicts)) as changed
+-- Settles outdated dependencies, job by job. After a second, the rest is left to the next pass. Returns the number of jobs that
+-- have changed.
+-- $1 term; one array per column: $2 subsystem, $3 key, $4 upstream subsystem, $5 upstream key
+select count(*) filter (where case when position = 1 or clock_timestamp() < statement_timestamp() + interval '1 second'
+    then gaia.settle_dependencies(subsystem, key, subsystems, keys, null) end) as changed
 from (
     select subsystem, key, array_agg(upstream_subsystem) as subsystems, array_agg(upstream_key) as keys,
-        array_agg(verdict) as verdicts
-    from unnest($2::text[], $3::text[], $4::text[], $5::text[], $6::text[])
-        as v (subsystem, key, upstream_subsystem, upstream_key, verdict)
+        row_number() over (order by subsystem, key) as position
+    from unnest($2::text[], $3::text[], $4::text[], $5::text[]) as v (subsystem, key, upstream_subsystem, upstream_key)
     where exists (select from gaia.leader where term = $1)
     group by subsystem, key
     order by subsystem, key
@@ -135,12 +133,13 @@ where exists (select from gaia.leader where term = $1);
 -- first. Besides the states of the ledger there are 'waiting' (for other jobs), 'blocked', 'dead-lettered' and 'absent'.
 -- $1 subsystem, $2 key, $3 true for upstream jobs, $4 examples per group, $5 groups at most
 with related as (
-    select upstream_subsystem as subsystem, upstream_key as key, always
-    from gaia.dependency where $3::bool and subsystem = $1 and key = $2
+    select upstream_subsystem as subsystem, upstream_key as key, always, on_failure
+    from gaia.dependency where $3::bool and subsystem = $1 and key = $2 and not is_call
     union all
-    select subsystem, key, always from gaia.dependency where not $3 and upstream_subsystem || '/' || upstream_key = $1 || '/' || $2
+    select subsystem, key, always, on_failure from gaia.dependency
+    where not $3 and upstream_subsystem || '/' || upstream_key = $1 || '/' || $2 and not is_call
 ), grouped as (
-    select r.subsystem, j.type, coalesce(j.state, m.state, 'absent') as state, r.always, count(*) as jobs,
+    select r.subsystem, j.type, coalesce(j.state, m.state, 'absent') as state, r.always, r.on_failure, count(*) as jobs,
         to_json((array_agg(r.key))[1:$4::int4])::text as examples
     from related r
     left join lateral (
@@ -151,27 +150,31 @@ with related as (
         select 'dead-lettered' as state from gaia.dead_letter
         where j.state is null and subsystem = r.subsystem and key = r.key and dropped_at is null offset 0
     ) m on true
-    group by 1, 2, 3, 4
+    group by 1, 2, 3, 4, 5
 )
 select *, (sum(jobs) over ())::int8 as total
 from grouped
-order by state in ('discarded', 'indeterminate', 'dead-lettered') and not always desc, state = 'blocked' desc,
+order by state in ('discarded', 'indeterminate', 'dead-lettered') and not always desc, state = 'blocked' and not always desc,
     state = 'succeeded' or always and state in ('discarded', 'cancelled', 'indeterminate', 'dead-lettered'),
-    state, subsystem, type, always
+    state, subsystem, type, always, on_failure
 limit $5::int8;
 
--- name: blockedUpstream
--- The nearest blocked job that a job waits for, directly or through others. It looks at 10,000 jobs at most.
--- $1 subsystem, $2 key
-with recursive upstream (subsystem, key) as (
-    select $1::text, $2::text where exists (select from gaia.dependency where state = 'blocked')
-    union
-    select d.* from upstream n, lateral (
-        select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = n.subsystem and key = n.key offset 0) d
+-- name: holdingUpstream
+-- Follows the dependencies that block a job, or else those that keep it waiting, for 10,000 jobs at most. Returns the last job on
+-- that way, and the job that waits for it.
+-- $1 subsystem, $2 key, $3 true for those that block
+with recursive way (subsystem, key, next_subsystem, next_key, depth) as (
+    select $1::text, $2::text, null::text, null::text, 0
+    union all
+    select d.*, n.subsystem, n.key, n.depth + 1 from way n, lateral (
+        (select upstream_subsystem, upstream_key from gaia.dependency
+        where $3::bool and subsystem = n.subsystem and key = n.key and state = 'blocked' order by 1, 2 limit 1)
+        union all
+        (select upstream_subsystem, upstream_key from gaia.dependency
+        where not $3 and subsystem || '/' || key = n.subsystem || '/' || n.key and progress = 'busy' limit 1)) d
+    where n.depth < 10000
 )
-select subsystem, key from (select * from upstream offset 1 limit 10000) u
-where exists (select from gaia.dependency d where d.subsystem = u.subsystem and d.key = u.key and d.state = 'blocked' offset 0)
-limit 1;
+select subsystem, key, next_subsystem, next_key from way where depth > 0 order by depth desc limit 1;
 
 -- name: dependents
 -- The number of jobs that cannot run unless these jobs succeed, directly or through others. $1 jobs as SUBSYSTEM/KEY

@@ -154,20 +154,30 @@ begin
                 for update skip locked))
             returning *
         )
-        select subsystem, key, count(*) as rows, array_agg(gone::gaia.wake) as wakes from gone group by subsystem, key
+        select subsystem, key, count(*) as rows, bool_or(upstream_key is null) as is_for_steps,
+            array_agg(upstream_subsystem) as subsystems, array_agg(upstream_key) as keys, count(upstream_key) > 0 as is_for_dependencies
+        from gone group by subsystem, key order by min(id)
     loop
         begin
             -- The job may have been stored since the statement above began.
             perform from gaia.job where subsystem = woken.subsystem and key = woken.key for no key update skip locked;
-            if found then
+            if not found and exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
+                insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
+                select distinct woken.subsystem, woken.key, * from unnest(woken.subsystems, woken.keys);
+                continue;
+            end if;
+            if woken.is_for_steps then
                 perform gaia.wake_job(woken.subsystem, woken.key);
-            elsif exists (select from gaia.job where subsystem = woken.subsystem and key = woken.key) then
-                perform gaia.wake_later(woken.subsystem, woken.key);
+            end if;
+            if woken.is_for_dependencies then
+                -- A longer search would hold up other jobs, so the pass does it.
+                perform gaia.settle_dependencies(woken.subsystem, woken.key, woken.subsystems, woken.keys, 2000);
             end if;
             followed := followed + woken.rows;
         exception when others then
             failure := format('%s/%s cannot continue: %s', woken.subsystem, woken.key, sqlerrm);
-            insert into gaia.wake (subsystem, key) values (woken.subsystem, woken.key);
+            insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
+            select distinct woken.subsystem, woken.key, * from unnest(woken.subsystems, woken.keys);
         end;
     end loop;
     perform from gaia.wake order by id desc limit 1;
@@ -234,7 +244,12 @@ begin
     if not found then
         -- Retention has just deleted an old job with this key.
         select * into child_subsystem, child_key, flaw from gaia.start_child(j, the_name, child);
+        return;
     end if;
+    -- So that a clean-up job after the caller also waits for the child.
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, is_call, state, progress, acyclic)
+    values (j.subsystem, j.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
+    on conflict do nothing;
 exception when data_exception or unique_violation then
     get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
     flaw := concat_ws('; ', flaw, nullif(hint, ''));

@@ -554,10 +554,16 @@ create table gaia.dependency (
     key text not null,
     upstream_subsystem text not null,
     upstream_key text not null,
-    -- Whether any end of the upstream job is enough.
+    -- Whether the job waits until nothing runs any more, instead of for a success. With `on_failure`, it then needs a failure.
     always boolean not null,
+    on_failure boolean not null default false check (always or not on_failure),
+    -- The job has called the upstream job, and waits in a step. Such a row is 'closed', and only carries the progress of the child.
+    is_call boolean not null default false,
     -- What the leader saw last. 'blocked': the upstream job needs an operator. 'closed': the job itself was cancelled.
     state text not null default 'waiting' check (state in ('waiting', 'blocked', 'met', 'closed')),
+    -- About the upstream job and all jobs before it. 'busy': one runs or can run. 'ignored': the same when last seen, but no job
+    -- wants to know. 'stopped': none can run without an operator. 'done': all have succeeded. The first three sort in this order.
+    progress text not null default 'busy' check (progress in ('busy', 'ignored', 'stopped', 'done')),
     since timestamptz not null default now(),
     -- Whether the leader has checked that this row is not part of a cycle.
     acyclic boolean not null default false,
@@ -566,7 +572,9 @@ create table gaia.dependency (
 -- An expression, so that only one index fits each query. While the table is empty, the planner finds them all equally good.
 create index dependency_upstream on gaia.dependency ((upstream_subsystem || '/' || upstream_key));
 create index dependency_open on gaia.dependency (subsystem, key, upstream_subsystem, upstream_key)
-    where state in ('waiting', 'blocked');
+    where state in ('waiting', 'blocked') or progress = 'busy';
+create index dependency_progress on gaia.dependency ((subsystem || '/' || key), progress) where progress <> 'done';
+create index dependency_on_failure on gaia.dependency ((subsystem || '/' || key)) where on_failure;
 create index dependency_blocked on gaia.dependency (subsystem, key) where state = 'blocked';
 
 -- Jobs whose message a worker or a dispatcher has moved to gaia.dead. They are not in gaia.job, so without this note the jobs that wait
@@ -630,7 +638,10 @@ create index signal_early on gaia.signal (sent_at) where is_early;
 create table gaia.wake (
     id bigint generated always as identity primary key,
     subsystem text not null,
-    key text not null
+    key text not null,
+    -- The dependency to judge. Null for the waits in its steps.
+    upstream_subsystem text,
+    upstream_key text
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
 -- The backlog: see backlog.sql. No index begins with the subsystem unless a statement needs that. Otherwise a plan that was made

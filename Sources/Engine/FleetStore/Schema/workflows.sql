@@ -1,8 +1,7 @@
 -- Workflows: jobs that wait for other jobs. See docs/workflows.md.
 --
 -- A waiting job is a 'scheduled' job whose not_before is gaia.never(), so no worker can claim it. The leader compares its
--- dependencies with the ledger, and releases it when all are met: then it is an ordinary scheduled job. Claims and completions
--- know nothing of this.
+-- dependencies with the ledger, and releases it when all are met: then it is an ordinary scheduled job. See releasing.sql.
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So a job cannot get a dependency while it is released.
 
@@ -17,19 +16,23 @@ where d.state not in ('met', 'closed')
   and (select j.not_before = gaia.never() from gaia.job j where j.subsystem = d.subsystem and j.key = d.key);
 
 -- The entries of a valid list such as ["api/a", {"job": "api/b", "always": true}]. If it names a job twice, the stricter entry
--- counts.
-create or replace function gaia.upstreams(after jsonb) returns table (subsystem text, key text, always boolean)
+-- counts. `is_mixed`: only some of them have on_failure.
+create or replace function gaia.upstreams(after jsonb)
+returns table (subsystem text, key text, always boolean, on_failure boolean, is_mixed boolean)
 language sql immutable as $$
-    select split_part(job, '/', 1), substr(job, strpos(job, '/') + 1), bool_and(always)
+    select split_part(job, '/', 1), substr(job, strpos(job, '/') + 1), bool_and(always or on_failure), bool_and(on_failure),
+        bool_or(on_failure) and not bool_and(on_failure)
     from (
-        select coalesce(e ->> 'job', e #>> '{}') as job, coalesce(e -> 'always' = 'true', false) as always
+        select coalesce(e ->> 'job', e #>> '{}') as job, coalesce(e -> 'always' = 'true', false) as always,
+            coalesce(e -> 'on_failure' = 'true', false) as on_failure
         from jsonb_array_elements(after) e
     ) entry
     group by job
 $$;
 
--- Whether one of the first jobs is the last job, or waits for it, directly or through others. It searches from both ends, in
--- turns and ever further. So it costs only as much as the smaller side, and a chain is cheap to build from either end.
+-- Whether one of the first jobs is the last job, or comes after it, directly or through others. Cancelled jobs count, because a
+-- clean-up job waits through them. It searches from both ends, in turns and ever further. So it costs only as much as the smaller
+-- side, and a chain is cheap to build from either end.
 create or replace function gaia.waits_for(subsystems text[], keys text[], the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 declare
@@ -42,8 +45,8 @@ begin
             select the_subsystem, the_key
             union
             select d.* from downstream n, lateral (
-                select subsystem, key from gaia.open_dependency
-                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key offset 0) d
+                select subsystem, key from gaia.dependency
+                where upstream_subsystem || '/' || upstream_key = n.subsystem || '/' || n.key and progress || '' <> 'done' offset 0) d
         ), part as materialized (select * from downstream limit budget)
         select count(*), exists (select * from part intersect select * from unnest(subsystems, keys))
         into visited, is_found from part;
@@ -53,8 +56,8 @@ begin
             select * from unnest(subsystems, keys)
             union
             select d.* from upstream n, lateral (
-                select upstream_subsystem, upstream_key from gaia.open_dependency
-                where subsystem = n.subsystem and key = n.key offset 0) d
+                select upstream_subsystem, upstream_key from gaia.dependency
+                where subsystem || '/' || key = n.subsystem || '/' || n.key and progress <> 'done' offset 0) d
         )
         select count(*), bool_or(subsystem = the_subsystem and key = the_key)
         into visited, is_found from (select * from upstream limit budget) part;
@@ -73,9 +76,17 @@ declare
     subsystems text[];
     keys text[];
     flags boolean[];
+    failure_flags boolean[];
+    mixed text;
     unknown text;
 begin
-    select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always) into subsystems, keys, flags from gaia.upstreams(after) u;
+    select array_agg(u.subsystem), array_agg(u.key), array_agg(u.always), array_agg(u.on_failure),
+        min(u.subsystem || '/' || u.key) filter (where u.is_mixed)
+    into subsystems, keys, flags, failure_flags, mixed from gaia.upstreams(after) u;
+    if mixed is not null then
+        raise exception '''after'' names % with and without on_failure', mixed
+            using errcode = 'invalid_parameter_value', hint = 'name it once';
+    end if;
     select s into unknown from (select distinct unnest(subsystems)) u (s)
     where not exists (select from gaia.known_subsystem where name = s);
     if found then
@@ -85,10 +96,11 @@ begin
     if gaia.waits_for(subsystems, keys, the_subsystem, the_key) then
         return false;
     end if;
-    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always)
-    select the_subsystem, the_key, u.* from unnest(subsystems, keys, flags) as u (subsystem, key, always)
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure)
+    select the_subsystem, the_key, u.* from unnest(subsystems, keys, flags, failure_flags) as u (subsystem, key, always, on_failure)
     order by u.subsystem, u.key
     on conflict do nothing;
+    perform gaia.wake_dependencies(the_subsystem, the_key, subsystems, keys);
     return true;
 end $$;
 
@@ -100,7 +112,7 @@ language sql stable as $$
         where not exists (
             select from gaia.dependency d
             where d.subsystem = the_subsystem and d.key = the_key and d.upstream_subsystem = u.subsystem
-              and d.upstream_key = u.key and d.always = u.always
+              and d.upstream_key = u.key and d.always = u.always and d.on_failure = u.on_failure and not d.is_call
             offset 0))
 $$;
 
@@ -116,7 +128,8 @@ begin
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
         return false;
     end if;
-    update gaia.job set not_before = gaia.never(), due_at = not_before
+    update gaia.job
+    set not_before = gaia.never(), due_at = not_before, is_cleanup = is_cleanup or (select bool_and(always) from gaia.upstreams(after))
     where subsystem = the_subsystem and key = the_key and finished_at is null;
     -- The job of an erased person has ended already.
     if not found then
@@ -156,12 +169,14 @@ begin
     where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^(urgent|ordered)/' and strpos(n.job, '/') <= 41
         and octet_length(n.job) - strpos(n.job, '/') <= 200
         and case jsonb_typeof(e) when 'object'
-            then e - 'job' - 'always' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean' else true end
+            then e - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean'
+                and coalesce(jsonb_typeof(e -> 'on_failure'), 'boolean') = 'boolean' and not e @> '{"always": true, "on_failure": true}'
+            else true end
     ) is not true
     limit 1;
     if found then
         raise exception '% in ''after'' does not name a job', left(flawed::text, 300) using errcode = 'invalid_parameter_value',
-            hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY", "always": true}';
+            hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY"} with either "always": true or "on_failure": true';
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
@@ -192,21 +207,23 @@ end $$;
 -- - 'not-waiting': `next` does not wait for the attempt's job, so nothing keeps it from running before these jobs.
 create or replace function gaia.fan_out(
     the_subsystem text, the_key text, the_token bigint, the_traceparent text, jobs jsonb, after jsonb,
-    next_subsystem text, next_key text, is_always boolean
+    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false
 ) returns text
 language plpgsql as $$
 declare
     children constant jsonb := (
-        select jsonb_agg(jsonb_build_object('job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always))
+        select jsonb_agg(jsonb_build_object(
+            'job', split_part(j ->> 'type', '.', 1) || '/' || (j ->> 'key'), 'always', is_always, 'on_failure', is_on_failure))
         from jsonb_array_elements(jobs) j);
     child jsonb;
+    is_next_waiting boolean;
     the_subject text;
     the_run text;
     is_from_cleanup boolean;
 begin
     if next_key is not null then
         -- Before the token is checked: however long this transaction takes from here, `next` is not released without its jobs.
-        perform from gaia.job where subsystem = next_subsystem and key = next_key for share;
+        select not_before = gaia.never() into is_next_waiting from gaia.job where subsystem = next_subsystem and key = next_key for share;
         if not found then
             return 'absent';
         end if;
@@ -218,7 +235,7 @@ begin
         return 'fenced';
     end if;
     if next_key is not null and (
-        (next_subsystem, next_key) = (the_subsystem, the_key)
+        is_next_waiting is not true
         or not gaia.waits_for(array[next_subsystem], array[next_key], the_subsystem, the_key)) then
         -- An earlier attempt may have done all this.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
@@ -247,96 +264,7 @@ begin
     return 'enqueued';
 end $$;
 
--- Cancels a job that the leader has locked. Returns false if an open transaction has asked for that too, before the job existed.
-create or replace function gaia.cancel_at_once(the_subsystem text, the_key text, the_reason text) returns boolean
-language plpgsql set lock_timeout = '1ms' as $$
-begin
-    perform gaia.cancel(the_subsystem, the_key, the_reason);
-    return true;
-exception when lock_not_available then
-    return false;
-end $$;
-
--- Applies the leader's verdicts on dependencies of one job (see `SQL.dependencyReview`), and then releases, blocks or cancels the
--- job. Returns false if the job's row is locked: then it is left to the next review.
-create or replace function gaia.settle_dependencies(the_subsystem text, the_key text, subsystems text[], keys text[], verdicts text[])
-returns boolean
-language plpgsql as $$
-declare
-    job record;
-    cause record;
-    edge record;
-    is_waiting boolean;
-    was_blocked boolean;
-    release_at timestamptz;
-begin
-    select j.type, j.not_before, j.due_at into job
-    from gaia.job j where j.subsystem = the_subsystem and j.key = the_key for no key update skip locked;
-    if not found and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
-        return false;
-    end if;
-    is_waiting := job.not_before is not distinct from gaia.never();
-
-    select u.subsystem || '/' || u.key as upstream, u.verdict into cause
-    from unnest(subsystems, keys, verdicts) as u (subsystem, key, verdict)
-    where u.verdict in ('cancelled', 'dropped', 'absent', 'blocked')
-    order by u.verdict = 'blocked'
-    limit 1;
-    if is_waiting and cause.verdict <> 'blocked' then
-        return gaia.cancel_at_once(the_subsystem, the_key, format('it waited for %s, which %s', cause.upstream, case cause.verdict
-            when 'cancelled' then 'was cancelled' when 'dropped' then 'failed and was dropped'
-            else 'did not arrive within a week' end));
-    end if;
-
-    was_blocked := exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked');
-    -- Row by row: as a join, PostgreSQL could read all dependencies of the job for each page.
-    for edge in select * from unnest(subsystems, keys, verdicts) as u (subsystem, key, verdict) loop
-        update gaia.dependency set state = case when is_waiting then edge.verdict else 'closed' end, since = now()
-        where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, edge.subsystem, edge.key)
-          and state not in ('met', 'closed');
-    end loop;
-    if not is_waiting then
-        return true;
-    end if;
-    if cause.verdict = 'blocked' and not was_blocked then
-        insert into gaia.outbox (topic, type, subject, data)
-        values ('job.blocked', 'job.blocked', the_key, jsonb_build_object('type', job.type, 'key', the_key, 'upstream', cause.upstream));
-    end if;
-
-    -- From the end, because the leader works from the start. During a long transaction the index keeps the entries of met rows.
-    perform from gaia.dependency where subsystem = the_subsystem and key = the_key and state in ('waiting', 'blocked')
-    order by upstream_subsystem desc, upstream_key desc limit 1;
-    if not found then
-        release_at := greatest(now(), job.due_at);
-        update gaia.job set not_before = release_at, due_at = null where subsystem = the_subsystem and key = the_key;
-        -- A parked repeat may have added the row.
-        insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, release_at, 'scheduled')
-        on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'scheduled', worker = null, epoch = null;
-        perform pg_notify('gaia_scheduled_job', '');
-    end if;
-    return true;
-end $$;
-
--- Cancels a job if this dependency of it is part of a cycle. Only transactions that did not see each other can make one. Each
--- dependency is checked after its commit, so the check of the last one sees the whole cycle.
-create or replace function gaia.break_cycle(the_subsystem text, the_key text, its_subsystem text, its_key text) returns void
-language plpgsql as $$
-begin
-    perform from gaia.job
-    where subsystem = the_subsystem and key = the_key and not_before = gaia.never() for no key update skip locked;
-    if not found then
-        return;
-    elsif gaia.waits_for(array[its_subsystem], array[its_key], the_subsystem, the_key) then
-        perform gaia.cancel_at_once(
-            the_subsystem, the_key, format('it waited for %s/%s, which waits for it: a cycle', its_subsystem, its_key));
-    else
-        update gaia.dependency set acyclic = true
-        where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
-    end if;
-end $$;
-
-revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out, gaia.settle_dependencies,
-    gaia.cancel_at_once, gaia.break_cycle from public;
+revoke execute on function gaia.add_dependencies, gaia.make_wait, gaia.enqueue_after, gaia.fan_out from public;
 
 -- 'waiting' or 'blocked' for a job that waits for other jobs, gaia.step_wait_of for one that waits in a step, and null for any other.
 create or replace function gaia.wait_of(the_subsystem text, the_key text, not_before timestamptz) returns text

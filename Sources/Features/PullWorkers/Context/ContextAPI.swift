@@ -15,8 +15,8 @@ package enum ContextVerb: String, Sendable, CaseIterable {
     /// The members of its body, besides `epoch`, `id` and `token`.
     var members: [String] {
         switch self {
-        case .upstream: ["job", "from"]
-        case .enqueue: ["jobs", "after", "before", "always"]
+        case .upstream: ["job", "from", "failed"]
+        case .enqueue: ["jobs", "after", "before", "always", "on_failure"]
         case .lock, .unlock, .permit, .returnPermit: ["name"]
         case .spend: ["name", "units"]
         }
@@ -96,9 +96,14 @@ final class ContextAPI: Sendable {
     private func upstream(_ request: Request) async throws -> String {
         let (one, from) = try (request.body.identity("job"), request.body.identity("from"))
         guard one == nil || from == nil else { throw InvalidJobDocument("give 'job' or 'from', not both") }
+        guard let isFailed = Bool(request.body.json("failed")?.text ?? "false"), !isFailed || (one ?? from) == nil else {
+            throw InvalidJobDocument("'failed' must be true or false, and cannot be combined with 'job' or 'from'")
+        }
         let (ledger, job) = (LedgerWorkflows(store: web.store), request.claim.identity)
         var (results, next, bytes) = ([UpstreamResult](), from, 0)
-        if let one {
+        if isFailed {
+            results = try await ledger.failures(before: job, atMost: UpstreamResult.failuresMax)
+        } else if let one {
             results = try await ledger.upstreams(of: job, from: one, atMost: 1)
             guard results.first?.job == one else {
                 throw InvalidJobDocument("\(job) has not waited for \(one); add it to 'after'")
@@ -117,6 +122,14 @@ final class ContextAPI: Sendable {
             json.member("id", result.job.description)
             if let state = result.state { json.member("state", state.rawValue) }
             if let output = result.output { json.member("output", json: output.text) }
+            if let error = result.error {
+                var inner = JSONWriter()
+                inner.beginObject()
+                inner.member("code", error.code)
+                inner.member("message", error.message)
+                inner.endObject()
+                json.member("error", json: inner.text)
+            }
             json.endObject()
             return json.text
         }
@@ -138,6 +151,9 @@ final class ContextAPI: Sendable {
         guard let always = Bool(body.json("always")?.text ?? "false"), next != nil || !always else {
             throw InvalidJobDocument("'always' must be true or false, and needs 'before'")
         }
+        guard let onFailure = Bool(body.json("on_failure")?.text ?? "false"), !onFailure || next != nil && !always else {
+            throw InvalidJobDocument("'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'")
+        }
         let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)
         let children = try given.map { try child($0, after: wanted, of: request.claim, caller) }
@@ -150,8 +166,7 @@ final class ContextAPI: Sendable {
         }
         try await LedgerWorkflows(store: web.store).enqueue(
             children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
-            always: always,
-            by: request.job)
+            always: always, onFailure: onFailure,            by: request.job)
         for child in children { web.unfinished.add(child, for: caller) }
         let ids = children.map { child in
             var json = JSONWriter()
