@@ -72,7 +72,7 @@ struct BenchmarkTests {
             "workflow --upstreams 10 1500 --jobs 500 --rounds 1",
             [
                 "10 upstream jobs: enqueue", "1,500 upstream jobs: all at once", "plain jobs, 0 open dependencies",
-                "plain jobs, 1,500 open dependencies",
+                "plain jobs, 1,500 open dependencies", "a chain of ten jobs, 1,500 open dependencies",
             ]
         ),
         (

@@ -114,48 +114,94 @@ private final class RecordingTransport: JobTransport {
         }
     }
 
+    /// What has become of a job.
+    private struct Fate {
+        /// Nil if the job waits or is blocked.
+        var result: JobResult?
+        /// As the jobs after it see it.
+        var seen: UpstreamResult
+        /// Whether it, or a job before it, waits for a job or a signal that was not sent.
+        var isBusy = false
+        /// The jobs before it.
+        var earlier: [JobIdentity: UpstreamResult] = [:]
+
+        var isNotNeeded: Bool { seen.error?.code == "not-needed" }
+    }
+
     /// Runs the job's upstream jobs, and then the job.
     ///
-    /// - Parameter downstream: the jobs that led here.
     /// - Returns: nil if the job would wait: an upstream job was not sent or blocks it, or a signal was not sent.
-    private func result(of document: JobDocument, downstream: Set<JobIdentity> = []) async throws -> JobResult? {
+    private func result(of document: JobDocument) async throws -> JobResult? {
+        var fates: [JobIdentity: Fate] = [:]
+        return try await fate(of: document, downstream: [], &fates).result
+    }
+
+    /// - Parameter downstream: the jobs that led here.
+    private func fate(
+        of document: JobDocument, downstream: Set<JobIdentity>, _ fates: inout [JobIdentity: Fate]
+    ) async throws -> Fate {
         let job = document.job
         if downstream.contains(job.identity) {
             throw FleetClientError.invalid("\(job.identity) would wait for itself; remove the cycle from 'after'")
         }
-        var results: [UpstreamResult] = []
-        if state.withLock({ $0.runs[job.identity] == nil }) {
-            for upstream in document.after {
-                guard let result = try await result(of: upstream, downstream: downstream.union([job.identity])),
-                    result.state == .succeeded || upstream.always
-                else { return nil }
-                results.append(result)
-            }
+        var own = Fate(seen: UpstreamResult(job: job.identity, state: .scheduled, output: nil))
+        var links: [(upstream: Upstream, fate: Fate)] = []
+        for upstream in document.after {
+            let other = try await fate(
+                of: Upstream.identity(upstream.job), downstream: downstream.union([job.identity]), &fates)
+            links.append((upstream, other))
+            own.isBusy = own.isBusy || other.isBusy
+            own.earlier.merge(other.earlier) { first, _ in first }
+            own.earlier[other.seen.job] = other.seen
         }
-        let run = state.withLock { [results] state -> Task<JobResult, any Error> in
-            if let run = state.runs[job.identity] { return run }
-            let script = state.signals.filter { $0.job == job.identity }.map {
-                ScriptEntry(name: $0.name, content: .signal(payload: $0.payload.text, after: .zero))
-            }
-            let run = Task { [runner] in
-                try await runner.run(job, RecordedWorkflows(upstream: results), script: script).result
-            }
-            state.runs[job.identity] = run
-            return run
+        let needed = links.filter { !$0.upstream.always && !$0.upstream.onFailure }.map(\.fate)
+        let watched = links.filter(\.upstream.onFailure).map(\.fate)
+        if own.isBusy || needed.contains(where: { $0.seen.state != .succeeded && !$0.isNotNeeded }) { return own }
+        let isNeeded = watched.isEmpty || watched.contains { $0.seen.state != .succeeded && !$0.isNotNeeded }
+        let result: JobResult
+        if isNeeded, !needed.contains(where: \.isNotNeeded) {
+            let direct = links.map(\.fate.seen)
+            let workflows = RecordedWorkflows(
+                upstream: direct, earlier: own.earlier.values.filter { !direct.contains($0) })
+            result = try await state.withLock { state -> Task<JobResult, any Error> in
+                if let run = state.runs[job.identity] { return run }
+                let script = state.signals.filter { $0.job == job.identity }.map {
+                    ScriptEntry(name: $0.name, content: .signal(payload: $0.payload.text, after: .zero))
+                }
+                let run = Task { [runner] in try await runner.run(job, workflows, script: script).result }
+                state.runs[job.identity] = run
+                return run
+            }.value
+            own.isBusy = result.state == .scheduled
+            if own.isBusy { return own }
+        } else {
+            result = JobResult(
+                identity: job.identity, type: job.type.name, state: .cancelled, attempt: 0,
+                finishedAt: "2000-01-01T00:00:00.000000Z", output: nil,
+                error: #"{"kind":"cancelled","code":"not-needed","message":"nothing has failed before it"}"#)
         }
-        let result = try await run.value
-        return result.state == .scheduled ? nil : result
+        let error = result.error.map(RawJSON.init(unchecked:))
+        own.result = result
+        own.seen = UpstreamResult(
+            job: job.identity, state: result.state, output: result.output.map(RawJSON.init(unchecked:)),
+            code: error?["code"]?.string, message: error?["message"]?.string)
+        return own
     }
 
-    private func result(of upstream: Upstream, downstream: Set<JobIdentity>) async throws -> UpstreamResult? {
-        let job = try Upstream.identity(upstream.job)
-        guard let document = state.withLock({ $0.byIdentity[job] }) else { return nil }
-        do {
-            return try await result(of: document, downstream: downstream).map {
-                UpstreamResult(job: job, state: $0.state, output: $0.output.map(RawJSON.init(unchecked:)))
-            }
-        } catch FleetClientError.rejected {
-            return UpstreamResult(job: job, state: .discarded, output: nil)
+    private func fate(
+        of job: JobIdentity, downstream: Set<JobIdentity>, _ fates: inout [JobIdentity: Fate]
+    ) async throws -> Fate {
+        if let known = fates[job] { return known }
+        guard let document = state.withLock({ $0.byIdentity[job] }) else {
+            return Fate(seen: UpstreamResult(job: job, state: nil, output: nil), isBusy: true)
         }
+        let found: Fate
+        do {
+            found = try await fate(of: document, downstream: downstream, &fates)
+        } catch FleetClientError.rejected(_, let reason, let message) {
+            found = Fate(seen: UpstreamResult(job: job, state: .discarded, output: nil, code: reason, message: message))
+        }
+        fates[job] = found
+        return found
     }
 }

@@ -47,7 +47,7 @@ public struct JobRunner: Sendable {
     ///   - parameters: the job's input.
     ///   - key: the idempotency key that the handler sees.
     ///   - options: the job's deadline, attempts, backoff and subject.
-    ///   - upstream: the results that the handler can read with `context.upstream` and `context.forEachUpstream`.
+    ///   - upstream: the results that the handler can read with `context.upstream`, `forEachUpstream` and `upstreamFailures`.
     ///   - crashes: where its worker crashes.
     ///   - script: its signals, the answers to its calls, and decisions about indeterminate steps. Any other call runs its child.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`. `LimitError` if

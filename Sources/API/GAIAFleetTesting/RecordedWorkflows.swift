@@ -48,14 +48,17 @@ final class RecordedWorkflows: JobWorkflows {
     /// - Parameter earlier: the jobs further up.
     init(upstream: [UpstreamResult], earlier: [UpstreamResult] = []) {
         results = upstream.sorted { $0.job < $1.job }
-        let failed = (upstream + earlier).filter { $0.error != nil && $0.error?.code != "not-needed" }.sorted { $0.job < $1.job }
+        let failed = (upstream + earlier).filter { $0.error != nil && $0.error?.code != "not-needed" }.sorted {
+            $0.job < $1.job
+        }
         failures = failed.filter { $0.state != .cancelled } + failed.filter { $0.state == .cancelled }
     }
 
     var enqueued: [EnqueuedJob] { recorded.withLock { $0.jobs } }
 
     func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by context: JobContext
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
+        by context: JobContext
     ) throws {
         try recorded.withLock { recorded in
             // A copy, because the ledger takes all jobs or none.
@@ -75,7 +78,9 @@ final class RecordedWorkflows: JobWorkflows {
                         "the key '\(job.key)' belongs to another job; use another key for this job")
                 }
                 changed.documents[job.identity] = document
-                changed.jobs.append(EnqueuedJob(job: job, after: after, before: next?.description, always: always, onFailure: onFailure))
+                changed.jobs.append(
+                    EnqueuedJob(job: job, after: after, before: next?.description, always: always, onFailure: onFailure)
+                )
             }
             recorded = changed
         }

@@ -121,7 +121,8 @@ public struct JobContext: Sendable {
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
     package init(
-        type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?, run: String? = nil,
+        type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
+        run: String? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         confirm: @escaping @Sendable () async throws -> Void = {},

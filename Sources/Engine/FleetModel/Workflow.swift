@@ -161,7 +161,8 @@ public enum WorkflowError: Error, Sendable, Equatable, CustomStringConvertible {
 package protocol JobWorkflows: Sendable {
     /// Enqueues jobs for a running attempt, all or none: see ``JobContext/enqueue(_:after:before:always:onFailure:)``.
     func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by attempt: JobContext)
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
+        by attempt: JobContext)
         async throws
     /// The upstream jobs of a job, ordered by subsystem and key.
     ///
@@ -209,7 +210,8 @@ extension JobContext {
         _ jobs: [Job], after: [Upstream] = [], before next: String? = nil, always: Bool = false, onFailure: Bool = false
     ) async throws {
         if always && onFailure || (always || onFailure) && next == nil {
-            throw WorkflowError.invalid("no job was enqueued: give either 'always' or 'onFailure', and only with 'before'")
+            throw WorkflowError.invalid(
+                "no job was enqueued: give either 'always' or 'onFailure', and only with 'before'")
         }
         if jobs.isEmpty { return }
         try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
@@ -227,7 +229,8 @@ extension JobContext {
             }
             for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
                 let part = Array(documents[start...].prefix(Self.jobsPerWrite))
-                try await ledger.enqueue(part, after: after, before: identity, always: always, onFailure: onFailure, by: self)
+                try await ledger.enqueue(
+                    part, after: after, before: identity, always: always, onFailure: onFailure, by: self)
             }
         }
     }

@@ -89,7 +89,8 @@ extension FleetStore {
             let keys = try RawJSON(row.get("examples", as: String.self)).elements?.compactMap(\.string) ?? []
             return try RelatedJobs(
                 subsystem: subsystem, type: row.get("type"), state: row.get("state"), always: row.get("always"),
- onFailure: row.get("on_failure"),                count: row.get("jobs"), examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
+                onFailure: row.get("on_failure"), count: row.get("jobs"),
+                examples: keys.map { JobIdentity(subsystem: subsystem, key: $0) }.sorted())
         }
         return (groups, try rows.first?.get("total", as: Int.self) ?? 0)
     }
@@ -100,7 +101,8 @@ extension FleetStore {
     package func holdingUpstream(
         of job: JobIdentity, isBlocking: Bool
     ) async throws -> (cause: JobIdentity, next: JobIdentity)? {
-        try await pool.execute(SQL.holdingUpstream, [.text(job.subsystem), .text(job.key), .bool(isBlocking)]).first.map {
+        try await pool.execute(SQL.holdingUpstream, [.text(job.subsystem), .text(job.key), .bool(isBlocking)]).first.map
+        {
             try (JobIdentity(subsystem: $0.get(0), key: $0.get(1)), JobIdentity(subsystem: $0.get(2), key: $0.get(3)))
         }
     }
@@ -130,7 +132,8 @@ package final class LedgerWorkflows: JobWorkflows {
     package init(store: FleetStore) { self.store = store }
 
     package func enqueue(
-        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool, by attempt: JobContext
+        _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
+        by attempt: JobContext
     ) async throws {
         func text(_ value: String?) -> PostgresValue { value.map { .text($0) } ?? .null }
         let arguments: [PostgresValue] = [
@@ -190,7 +193,8 @@ package final class LedgerWorkflows: JobWorkflows {
             job: job, state: row.get(2, as: String?.self).flatMap(JobState.init(rawValue:)),
             output: row.get(3, as: String?.self).map(RawJSON.init(unchecked:)),
             code: isMessage ? "dead-lettered" : row.get(4, as: String?.self),
-            message: isMessage ? "its message was dead-lettered; see: gaia dead show \(job)" : row.get(5, as: String?.self))
+            message: isMessage
+                ? "its message was dead-lettered; see: gaia dead show \(job)" : row.get(5, as: String?.self))
     }
 
     /// The statements are harmless to repeat, also if it is unknown whether they were committed.

@@ -351,7 +351,7 @@ struct Checker: Sendable {
             let fate = evidence.workload.fate(of: item) { key in
                 let lost = losses.changes(of: key).filter { line.isClaim && $0.isEnd && $0.at <= line.at }.map(
                     \.newState)
-                return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last
+                return lost.contains("succeeded") ? "succeeded" : ends[key] ?? lost.last ?? "scheduled"
             }
             if fate != .runs { early.insert(line.key) }
         }

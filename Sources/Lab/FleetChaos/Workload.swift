@@ -147,10 +147,24 @@ struct Workload: Sendable {
 
     /// - Parameter state: the state of the job with a ``Item/key``; nil if the ledger does not have it.
     func fate(of item: Item, state: (String) -> String?) -> Fate {
-        let upstream = item.after.map { (always: $0.always, state: state(self[$0.index].key) ?? "") }
-        if upstream.contains(where: { !$0.always && $0.state == "cancelled" }) { return .isCancelled }
-        let areMet = upstream.allSatisfy {
-            $0.always ? Observer.Transition.ends.contains($0.state) : $0.state == "succeeded"
+        var known: [Int: (isBlocked: Bool, hasStopped: Bool)] = [:]
+        /// Whether the job needs an operator, and whether neither it nor a job before it can run without one.
+        func progress(_ index: Int) -> (isBlocked: Bool, hasStopped: Bool) {
+            guard let own = state(self[index].key) else { return (false, false) }
+            if own == "succeeded" { return (false, true) }
+            if let found = known[index] { return found }
+            let (links, hasEnded) = (self[index].after, Observer.Transition.ends.contains(own))
+            let isBlocked =
+                hasEnded ? own != "cancelled" : links.contains { !$0.always && progress($0.index).isBlocked }
+            let found = (isBlocked, (hasEnded || isBlocked) && links.allSatisfy { progress($0.index).hasStopped })
+            known[index] = found
+            return found
+        }
+        if item.after.contains(where: { !$0.always && state(self[$0.index].key) == "cancelled" }) {
+            return .isCancelled
+        }
+        let areMet = item.after.allSatisfy {
+            $0.always ? progress($0.index).hasStopped : state(self[$0.index].key) == "succeeded"
         }
         return areMet ? .runs : .waits
     }

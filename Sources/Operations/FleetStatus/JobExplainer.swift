@@ -216,7 +216,9 @@ package struct JobExplainer: Sendable {
         let (groups, total) = try await store.related(to: job, upstream: true)
         let orphan =
             try await store.leader()?.leads == true ? "" : " There is no leader to release it: start gaia dispatcher."
-        if let reason = groups.first.flatMap(blockage) { return ("blocked", "It is blocked, because \(reason)\(orphan)") }
+        if let reason = groups.first.flatMap(blockage) {
+            return ("blocked", "It is blocked, because \(reason)\(orphan)")
+        }
         if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: true) {
             let reason =
                 try await store.related(to: next, upstream: true).groups.first.flatMap(blockage)
@@ -224,7 +226,8 @@ package struct JobExplainer: Sendable {
             return ("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)\(orphan)")
         }
         let open = groups.filter { group in
-            let hasStopped = ["dead-lettered", "blocked"].contains(group.state) || JobState(rawValue: group.state)?.isFinal == true
+            let hasStopped =
+                ["dead-lettered", "blocked"].contains(group.state) || JobState(rawValue: group.state)?.isFinal == true
             return group.state != "succeeded" && !(group.always && hasStopped)
         }
         guard let first = open.first, let example = first.examples.first else {

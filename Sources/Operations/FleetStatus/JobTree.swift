@@ -75,7 +75,9 @@ package struct JobTree: Encodable, Sendable {
             var left = total
             for group in groups where lines.count < Self.linesMax {
                 left -= group.count
-                var line = Line(depth: depth, type: group.type, state: group.state, condition: group.onFailure ? "on failure" : group.always ? "always" : nil)
+                var line = Line(
+                    depth: depth, type: group.type, state: group.state,
+                    condition: group.onFailure ? "on failure" : group.always ? "always" : nil)
                 var examples = group.examples
                 if group.count > examples.count {
                     examples = Array(examples.prefix(2))

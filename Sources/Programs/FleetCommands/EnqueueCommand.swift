@@ -46,9 +46,14 @@ struct EnqueueCommand: AsyncParsableCommand {
         name: .long, help: ArgumentHelp("A job that must succeed first; you can repeat it.", valueName: "subsystem/key")
     )
     var after: [String] = []
-    @Option(name: .long, help: ArgumentHelp("Run after this job, also if it fails or is blocked; you can repeat it.", valueName: "subsystem/key"))
+    @Option(
+        name: .long,
+        help: ArgumentHelp(
+            "Run after this job, also if it fails or is blocked; you can repeat it.", valueName: "subsystem/key"))
     var alwaysAfter: [String] = []
-    @Option(name: .long, help: ArgumentHelp("Run only if this job does not succeed; you can repeat it.", valueName: "subsystem/key"))
+    @Option(
+        name: .long,
+        help: ArgumentHelp("Run only if this job does not succeed; you can repeat it.", valueName: "subsystem/key"))
     var onFailureOf: [String] = []
     @Option(
         name: .customLong("run"),
@@ -65,7 +70,8 @@ struct EnqueueCommand: AsyncParsableCommand {
     var json = false
 
     private var upstream: [Upstream] {
-        after.map { Upstream($0) } + alwaysAfter.map { Upstream($0, always: true) } + onFailureOf.map { Upstream($0, onFailure: true) }
+        after.map { Upstream($0) } + alwaysAfter.map { Upstream($0, always: true) }
+            + onFailureOf.map { Upstream($0, onFailure: true) }
     }
 
     func validate() throws {

@@ -174,6 +174,27 @@ struct TestKitTests {
         #expect(cycle?.description.contains("cycle") == true)
     }
 
+    @Test("A recorded clean-up job runs behind a blocked job and reads the failure; on_failure needs one")
+    func recordedCleanup() async throws {
+        let reading = JobDefinition(Work.self) { (_, context) -> [String] in
+            try await context.upstreamFailures().map(\.job.key)
+        }
+        let client = JobRecorder(runner: JobRunner([Script.definition(), reading])).client
+        func send(_ key: String, after: Upstream) async throws -> JobHandle<Work> {
+            try await client.send(Work(), key: key, options: JobOptions(after: [after]))
+        }
+        try await client.send([(Script(name: "good"), "a"), (Script(name: "permanent"), "b")])
+        _ = try await send("blocked", after: "test/b")
+        for upstream in [Upstream("test/blocked", always: true), Upstream("test/blocked", onFailure: true)] {
+            let handle = try await send("after-\(upstream.always)", after: upstream)
+            #expect(try await handle.output(within: testTimeout).text == #"["b"]"#)
+        }
+        let alarm = try await send("alarm", after: Upstream("test/a", onFailure: true))
+        await #expect(throws: (any Error).self) { try await alarm.output(within: testTimeout) }
+        let tidy = try await send("tidy", after: Upstream("test/alarm", always: true))
+        #expect(try await tidy.output(within: testTimeout).text == "[]")
+    }
+
     @Test("A handler that returns another type than the job's output stops the program")
     func wrongOutput() async {
         await #expect(processExitsWith: .failure) { _ = JobDefinition(Script.self) { (_, _) -> Int in 1 } }

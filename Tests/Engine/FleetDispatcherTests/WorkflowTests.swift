@@ -52,6 +52,21 @@ struct WorkflowTests {
         }
     }
 
+    @Test("A chain of ten jobs runs without a poll, after a plain message")
+    func chain() async throws {
+        let recorder = Recorder()
+        try await TestFleet.use(definitions: [Work.definition(recorder)]) { fleet in
+            try await fleet.addDispatcher { $0.poll = .seconds(3_600) }
+            let links = (1...10).map {
+                #"select gaia.enqueue_after('["test/\#($0 - 1)"]', 'test.work.v1', '{"text": ""}', '\#($0)');"#
+            }
+            try await fleet.store.pool.script(links.joined())
+            try await fleet.enqueue(Work(""), key: "0")
+            #expect(try await fleet.mailbox.result(of: "10").outcome == "succeeded")
+            #expect(recorder.runs.map(\.context.key) == (0...10).map { "\($0)" })
+        }
+    }
+
     @Test("Handlers fan out on two levels, also in a second attempt, and the report runs once after all of them")
     func fanOut() async throws {
         let recorder = Recorder()
@@ -106,7 +121,7 @@ struct WorkflowTests {
             #expect(try await gaia(fleet, "job", "explain", "report").contains("gaia dead replay test/<bad>"))
             let further = try await gaia(fleet, "job", "explain", "tidy")
             #expect(
-                further.contains("It waits for test/report, which is blocked, because test/<bad> failed"), "\(further)")
+                further.contains("It runs last, and test/page-"), "\(further)")
             let status = try await gaia(fleet, "status")
             #expect(status.contains("jobs that wait for other jobs: 2, 1 of them blocked"), "\(status)")
             #expect(status.contains("gaia job explain test/report"), "\(status)")
@@ -137,6 +152,13 @@ struct WorkflowTests {
             #expect(try await gaia(fleet, "dead", "drop", "test/<bad>").contains("and cancel 1 job downstream"))
             _ = try await gaia(fleet, "dead", "drop", "test/<bad>", "--yes")
             #expect(try await fleet.mailbox.result(of: "report").outcome == "cancelled")
+            // The pages could still arrive, and the clean-up job runs last.
+            try await eventually("the dependencies of the report to be closed") {
+                let open = "select from gaia.dependency where key = 'report' and state <> 'closed'"
+                return try await fleet.store.pool.execute(PostgresStatement(name: "open", sql: open)).isEmpty
+            }
+            #expect(try await fleet.job("tidy")?.wait == "waiting")
+            try await fleet.store.pool.script("update gaia.dependency set since = now() - interval '8 days'")
             #expect(try await fleet.mailbox.result(of: "tidy").outcome == "succeeded")
         }
     }
@@ -245,12 +267,14 @@ struct WorkflowTests {
                 for (index, step) in steps.enumerated() {
                     let (first, next, last) = ("\(index)-first", "\(index)-next", "\(index)-last")
                     let identity = JobIdentity(subsystem: "test", key: first)
-                    // Without `always`, a job is blocked by a failure and cancelled by a cancellation.
+                    // Without `always`, a job is blocked by a failure and cancelled by a cancellation. With it, the last job would
+                    // not wait for the replay.
+                    let always = step.upstream != "fail"
                     try await pool.script(
                         """
                         select gaia.enqueue_after('["test/\(first)"]', 'test.work.v1', '{"text": ""}', '\(next)');
                         select gaia.enqueue_after(
-                            '[{"job": "test/\(next)", "always": true}]', 'test.work.v1', '{"text": ""}', '\(last)');
+                            '[{"job": "test/\(next)", "always": \(always)}]', 'test.work.v1', '{"text": ""}', '\(last)');
                         """)
                     try await kill(at: step.write, commits: commits, pool) {
                         if step.upstream == "cancel" { _ = try await fleet.store.cancel(identity, reason: "no") }

@@ -17,7 +17,8 @@ extension InvariantChecker {
         }
         if let after = plans[key].after {
             let state = ledger.jobs[after.upstream]?.state
-            if state != .succeeded, !(after.always && state?.isFinal == true) {
+            if state != .succeeded, !(after.always && (state?.isFinal == true || needsOperator(after.upstream, ledger)))
+            {
                 violate(.upstreamComesFirst, key, "job \(after.upstream) is \(state?.rawValue ?? "missing")")
             }
         }
@@ -28,8 +29,14 @@ extension InvariantChecker {
         if ledger.jobs[key]?.state.isFinal == true { return false }
         if earlierInGroup(key).contains(where: { blocksGroup($0, ledger) }) { return true }
         guard let after = plans[key].after else { return false }
+        if after.always, followsMissingJob(key) { return true }
         return plans[after.upstream].publishes.isEmpty || needsOperator(after.upstream, ledger)
             || !after.always && hasFailed(after.upstream, ledger)
+    }
+
+    /// An `always` job also waits for the jobs before a cancelled one.
+    private func followsMissingJob(_ key: Int) -> Bool {
+        plans[key].after.map { plans[$0.upstream].publishes.isEmpty || followsMissingJob($0.upstream) } ?? false
     }
 
     private func earlierInGroup(_ key: Int) -> [Int] {

@@ -248,7 +248,7 @@ extension LedgerModel {
     }
 
     /// gaia.blocks_group
-    private func blocksGroup(_ job: JobRow) -> Bool {
+    func blocksGroup(_ job: JobRow) -> Bool {
         job.group?.skips == false && (job.state == .discarded || job.state == .indeterminate)
             && !mutants.contains(.failureDoesNotBlock)
     }

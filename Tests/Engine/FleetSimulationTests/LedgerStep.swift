@@ -253,7 +253,9 @@ extension LedgerModel {
                     "backlog \(key) \(row.state.rawValue) priority \(row.priority) of \(owner(row.taker?.owner)) due "
                         + time(row.notBefore))
             }
-            if let row = dependencies[key] { rows.append("dependency \(key) \(row.state.rawValue)") }
+            if let row = dependencies[key] {
+                rows.append("dependency \(key) \(row.state.rawValue) \(row.progress.rawValue)")
+            }
             for replyTo in waiters[key].sorted() { rows.append("waiter \(key) \(replyTo)") }
             if cancellations.contains(key) { rows.append("cancellation \(key)") }
         }

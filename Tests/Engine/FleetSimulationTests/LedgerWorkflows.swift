@@ -6,10 +6,15 @@ struct DependencyRow: Sendable, Equatable {
         case waiting, blocked, met, closed
     }
 
+    enum Progress: String, Sendable {
+        case busy, ignored, stopped, done
+    }
+
     var upstream: Int
     /// Whether any end of the upstream job is enough.
     var always = false
     var state = State.waiting
+    var progress = Progress.busy
 }
 
 /// A row of `SQL.dependencyReview`.
@@ -17,6 +22,9 @@ struct ModelVerdict: Sendable {
     let key: Int
     /// Nil if the job must be cancelled.
     let state: DependencyRow.State?
+    let progress: DependencyRow.Progress
+    /// Whether the dependency of the upstream job is ignored, and must be followed again.
+    let hasIgnored: Bool
 }
 
 extension LedgerModel {
@@ -31,38 +39,95 @@ extension LedgerModel {
         jobs[key]?.notBefore = Self.never
     }
 
-    /// `SQL.dependencyReview`
+    /// `SQL.dependencyReview`. The model leaves out gaia.wake, because the pass must come to the same result without it.
     func verdicts() -> [ModelVerdict] {
         dependencies.indices.compactMap { key in
-            guard let row = dependencies[key], row.state == .waiting || row.state == .blocked else { return nil }
-            let state = verdict(key, row)
-            return state == row.state ? nil : ModelVerdict(key: key, state: state)
+            guard let row = dependencies[key], row.state == .waiting || row.state == .blocked || row.progress == .busy
+            else { return nil }
+            let verdict = judge(key, row)
+            return verdict.state == row.state && verdict.progress == row.progress && !verdict.hasIgnored ? nil : verdict
         }
     }
 
-    private func verdict(_ key: Int, _ row: DependencyRow) -> DependencyRow.State? {
-        guard jobs[key]?.notBefore == Self.never else { return .closed }
-        guard let upstream = jobs[row.upstream]?.state else { return .waiting }
-        if !upstream.isFinal { return mutants.contains(.releasedTooEarly) ? .met : .waiting }
-        if upstream == .succeeded || row.always { return .met }
-        if upstream == .cancelled { return nil }
-        return mutants.contains(.failureReleases) ? .met : .blocked
+    private func isWaiting(_ key: Int) -> Bool { jobs[key]?.notBefore == Self.never }
+
+    private func isBlocked(_ key: Int) -> Bool { isWaiting(key) && dependencies[key]?.state == .blocked }
+
+    private func isInBlockedGroup(_ key: Int) -> Bool {
+        guard let group = jobs[key]?.group, backlog[key]?.state == .behind else { return false }
+        return backlog.indices.contains { first in
+            backlog[first]?.state == .blocked
+                && jobs[first].map { $0.group?.name == group.name && blocksGroup($0) } == true
+        }
     }
 
-    /// `SQL.dependencySettle`
-    mutating func apply(_ verdicts: [ModelVerdict], term: Int64) {
-        for verdict in verdicts where leads(term) {
-            let key = verdict.key
-            guard jobs[key]?.notBefore == Self.never else {
-                if dependencies[key]?.state != .met { dependencies[key]?.state = .closed }
-                continue
+    /// gaia.progress_of
+    private func progress(of key: Int, _ job: JobRow) -> DependencyRow.Progress {
+        guard job.hasEnd || (isWaiting(key) ? isBlocked(key) : isInBlockedGroup(key)) else { return .busy }
+        let earlier = dependencies[key]?.progress ?? .done
+        return earlier == .done && job.state != .succeeded ? .stopped : earlier
+    }
+
+    /// gaia.judge
+    private func judge(_ key: Int, _ row: DependencyRow) -> ModelVerdict {
+        let canWait = isWaiting(key) || jobs[key].map { !$0.isClaimed && !$0.hasEnd && $0.group == nil } == true
+        let found: DependencyRow.Progress =
+            if row.progress == .done, row.state == .met || row.state == .closed {
+                .done
+            } else if let upstream = jobs[row.upstream] {
+                progress(of: row.upstream, upstream)
+            } else if row.progress == .stopped && !canWait || !row.always && cancellations.contains(row.upstream) {
+                .stopped
+            } else {
+                .busy
             }
+        let isBusy = found == .busy || found == .ignored
+        let isWanted =
+            isWaiting(key) || row.always && canWait
+            || dependencies.contains { $0?.upstream == key && $0?.progress != .done }
+        let state: DependencyRow.State? =
+            row.state != .closed && row.always && canWait ? (isBusy ? .waiting : .met) : verdict(key, row, found)
+        return ModelVerdict(
+            key: key, state: state, progress: isBusy ? (isWanted ? .busy : .ignored) : found,
+            hasIgnored: found == .ignored)
+    }
+
+    private func verdict(_ key: Int, _ row: DependencyRow, _ progress: DependencyRow.Progress) -> DependencyRow.State? {
+        if row.state == .closed || row.state == .met { return row.state }
+        guard isWaiting(key) else { return .closed }
+        guard let upstream = jobs[row.upstream]?.state else { return .waiting }
+        if upstream == .succeeded { return .met }
+        if upstream == .cancelled { return nil }
+        if upstream.isFinal { return mutants.contains(.failureReleases) ? .met : .blocked }
+        if progress == .stopped || isBlocked(row.upstream) { return .blocked }
+        return mutants.contains(.releasedTooEarly) ? .met : .waiting
+    }
+
+    /// gaia.is_all_stopped
+    private func isAllStopped(_ key: Int) -> Bool {
+        guard let row = dependencies[key], row.progress != .done else { return true }
+        let verdict = judge(key, row)
+        let isUnblocked = row.state == .blocked && (verdict.state == .waiting || verdict.state == .met)
+        return verdict.progress != .busy && !isUnblocked && isAllStopped(row.upstream)
+    }
+
+    /// `SQL.dependencySettle`. It judges each dependency again.
+    mutating func apply(_ verdicts: [ModelVerdict], term: Int64) {
+        for key in verdicts.map(\.key) where leads(term) {
+            guard let row = dependencies[key] else { continue }
+            let verdict = judge(key, row)
             guard let state = verdict.state else {
                 _ = cancel(key)
                 continue
             }
+            if verdict.hasIgnored, verdict.progress == .busy { dependencies[row.upstream]?.progress = .busy }
             dependencies[key]?.state = state
-            guard state == .met else { continue }
+            dependencies[key]?.progress = verdict.progress
+            guard state == .met, isWaiting(key) else { continue }
+            if row.always, !isAllStopped(key) {
+                dependencies[key]?.state = .waiting
+                continue
+            }
             let time = max(now, jobs[key]?.dueAt ?? now)
             jobs[key]?.notBefore = time
             jobs[key]?.dueAt = nil

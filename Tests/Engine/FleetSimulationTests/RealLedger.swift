@@ -47,7 +47,8 @@ struct RealLedger: Sendable {
             delete from gaia.job; delete from gaia.worker; delete from gaia.scheduled_job; delete from gaia.waiter;
             delete from gaia.cancellation; delete from gaia.leader; delete from gaia.lock; delete from gaia.lock_waiter;
             delete from gaia.discarded_job; delete from gaia.backlog; delete from gaia.lane; delete from gaia.backlog_clock;
-            delete from gaia.dependency; update gaia.subsystem set mode = 'fifo' where name = '\(Self.subsystem)';
+            delete from gaia.dependency; delete from gaia.wake;
+            update gaia.subsystem set mode = 'fifo' where name = '\(Self.subsystem)';
             alter sequence gaia.worker_id restart;
             alter sequence gaia.lock_number restart;
             """)
@@ -325,7 +326,7 @@ struct RealLedger: Sendable {
                 select format('backlog %s %s priority %s of %s due %s', \(key), state, priority, \(owner), \(time("not_before")))
                 from gaia.backlog
                 union all
-                select format('dependency %s %s', \(key), state) from gaia.dependency
+                select format('dependency %s %s %s', \(key), state, progress) from gaia.dependency
                 union all
                 select format('waiter %s %s', \(key), reply_to) from gaia.waiter
                 union all

@@ -300,6 +300,8 @@ struct DependencyTests {
         arguments: [
             "null", #""test/a""#, "[1]", "[null]", #"["a"]"#, #"["test/"]"#, #"["Test/a"]"#, #"["urgent/a"]"#, "[{}]",
             #"[["test/a"]]"#, #"[{"job": "test/a", "always": 1}]"#, #"[{"job": "test/a", "allways": true}]"#,
+            #"[{"job": "test/a", "on_failure": 1}]"#, #"[{"job": "test/a", "on_failure": true, "always": true}]"#,
+            #"[{"job": "test/a", "on_failure": true}, "test/a"]"#,
         ])
     func malformed(after: String) async throws {
         try await Ledger.with { ledger in
@@ -378,7 +380,7 @@ struct DependencyTests {
 
     // MARK: Cost
 
-    @Test("A release reads a fixed number of rows for each upstream job, and plain jobs read no dependencies")
+    @Test("A release reads a fixed number of rows for each upstream job, and plain jobs write nothing for the leader")
     func cost() async throws {
         let count = 3_000
         try await Ledger.with { shared in
@@ -403,7 +405,9 @@ struct DependencyTests {
                 #expect(try await ledger.reviewed("small") == "due")
 
                 try await ledger.add("last", after: (1...count).map { "test/k\($0)" })
-                let before = try await reads(of: "dependency")
+                try await pool.script("delete from gaia.wake")
+                try await ledger.end("plain", .succeed(output: "1"))
+                #expect(try await ledger.lines("select key from gaia.wake") == [])
                 let owner = try await ledger.worker()
                 _ = try await ledger.store.claim((1...count).map { Ledger.request("k\($0)") }, by: owner)
                 _ = try await ledger.store.complete(
@@ -413,7 +417,6 @@ struct DependencyTests {
                             settlement: .succeed(output: "1")
                         )
                     }, worker: "w")
-                #expect(try await reads(of: "dependency") == before)
 
                 let start = try await reads(of: "dependency|job")
                 // An open transaction keeps the index entries of changed rows, as a backup does.
@@ -422,7 +425,7 @@ struct DependencyTests {
                     #expect(try await ledger.reviewed("last", page: 50) == "due")
                 }
                 let read = try await reads(of: "dependency|job") - start
-                #expect((count..<count * 15).contains(read))
+                #expect((count..<count * 40).contains(read))
             }
         }
     }

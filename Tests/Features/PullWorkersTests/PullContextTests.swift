@@ -59,6 +59,24 @@ struct PullContextTests {
         }
     }
 
+    @Test("A job with on_failure runs behind a blocked job, and reads the error from further up")
+    func onFailure() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w")
+            for job in [
+                #""key": "a", "max_attempts": 1"#, #""key": "b", "after": ["demo/a"]"#,
+                #""key": "alarm", "after": [{"job": "demo/b", "on_failure": true}]"#,
+            ] {
+                #expect(try await pull.web.post(#"{"type": "demo.sum.v1", "payload": {}, \#(job)}"#).status == 202)
+            }
+            try await worker.send("fail", job: worker.claim(), #", "message": "it broke""#)
+            let alarm = try await worker.claim()
+            let failed = try await worker.ask("upstream", alarm, #", "failed": true"#).json["jobs"]?[0]
+            #expect(failed?["id"]?.string == "demo/a" && failed?["error"]?["message"]?.string == "it broke")
+            #expect(try await worker.ask("upstream", alarm, #", "failed": true, "job": "demo/b""#).word == "invalid")
+        }
+    }
+
     @Test("A child with an invalid payload or an unknown type is refused, with all others of its request")
     func invalidChild() async throws {
         try await PullFleet.use { pull in

@@ -12,7 +12,8 @@ struct WorkflowBench: Benchmark {
             For each number of upstream jobs, it enqueues a final job, runs the no-op jobs that it waits for, and measures from \
             their last result until the final job has succeeded. Then it enqueues a second final job. The leader must now find \
             all dependencies met at once, which is its worst case. At last two workers run plain jobs in turns: while no job \
-            waits, and while one waits for jobs that never come.
+            waits, and while one waits for jobs that never come. Each turn also times a chain of ten jobs, from the enqueue until \
+            the last has succeeded.
             """)
 
     @Option(parsing: .upToNextOption, help: "The numbers of upstream jobs.")
@@ -37,6 +38,9 @@ struct WorkflowBench: Benchmark {
                 if isWaiting { try await enqueue("idle-\(keys)", after: "never-", open, lab) }
                 let rate = try await lab.run(Load(count: jobs, keys: keys)).jobsPerSecond
                 report.add("plain jobs, \(Terminal.grouped(isWaiting ? open : 0)) open dependencies", rate, "jobs/s")
+                report.add(
+                    "a chain of ten jobs, \(Terminal.grouped(isWaiting ? open : 0)) open dependencies",
+                    try await chain(keys, lab), "ms")
                 guard isWaiting else { return }
                 _ = try await lab.store.cancel(JobIdentity(subsystem: "gaia", key: "idle-\(keys)"), reason: "done")
                 try await lab.wait(for: "the dependencies to be closed") { try await !lab.store.hasOpenDependencies() }
@@ -59,6 +63,26 @@ struct WorkflowBench: Benchmark {
         let release = try await seconds(untilSuccessOf: "second-\(keys)")
         report.add("\(name): all at once", release, "s")
         report.add("\(name): for each", release * 1e6 / Double(count), "µs")
+    }
+
+    /// - Returns: the median of nine chains, in milliseconds.
+    private func chain(_ keys: String, _ lab: Lab) async throws -> Double {
+        var times: [Double] = []
+        for round in 0..<9 {
+            let prefix = "chain-\(keys)\(round)-"
+            let requests = (0..<10).map { link in
+                ScheduleRequest(
+                    job: Job(type: NoopParameters.type, key: "\(prefix)\(link)", payload: Array("{}".utf8)),
+                    payload: "{}", delay: .zero,
+                    after: link == 0 ? [] : [Upstream("gaia/\(prefix)\(link - 1)")])
+            }
+            let time = try await ContinuousClock().measure {
+                _ = try await lab.store.schedule(requests)
+                _ = try await lab.wait(forJob: "\(prefix)9") { $0.state == "succeeded" }
+            }
+            times.append(time.inSeconds * 1_000)
+        }
+        return times.sorted()[4]
     }
 
     /// Enqueues a job that waits for jobs with numbered keys.

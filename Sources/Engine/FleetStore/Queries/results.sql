@@ -2,7 +2,7 @@
 
 -- name: complete
 -- Completes attempts, each only if its worker, epoch and token still own the job. A job without a row in the answer was fenced: its outcome is
--- ignored. The same statement schedules retries, and has the leader look at the jobs that wait for these.
+-- ignored. The same statement schedules retries, and tells the leader about the jobs that wait for these.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms, $8 spends attempt,
 -- $9 worker, $10 epoch
 with outcome as (

@@ -173,6 +173,7 @@ language sql stable as $$
     cross join lateral (
         select case
             when d.progress = 'done' and d.state in ('met', 'closed') then d.progress
+            when u.state in ('running', 'retrying') then 'busy'
             when u.state is not null then gaia.progress_of(d.upstream_subsystem, d.upstream_key)
             when m.verdict is not null then 'stopped'
             -- Retention has deleted it.
@@ -282,9 +283,8 @@ declare
     old_progress text;
     blocker text;
     has_changed boolean := false;
-    last_met tid;
 begin
-    select j.type, j.not_before into job from gaia.job j where j.subsystem = the_subsystem and j.key = the_key for no key update skip locked;
+    select type, not_before into job from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     if not found and exists (select from gaia.job where subsystem = the_subsystem and key = the_key) then
         return false;
     end if;
@@ -334,12 +334,12 @@ begin
         update gaia.dependency
         set state = edge.verdict, progress = edge.progress,
             since = case when progress = 'stopped' and edge.progress in ('busy', 'ignored') then now() else since end
-        where ctid = edge.row_id
-        returning case when always and state = 'met' then ctid else last_met end into last_met;
+        where ctid = edge.row_id;
         has_changed := true;
         if edge.verdict = 'waiting' and not is_waiting then
             -- It was released, and an operator has replayed a job before it. A message that is under way will be parked.
-            update gaia.job set state = 'scheduled', not_before = gaia.never(), due_at = coalesce(due_at, not_before), message_seen_at = null
+            update gaia.job
+            set state = 'scheduled', not_before = gaia.never(), due_at = coalesce(due_at, not_before), message_seen_at = null
             where subsystem = the_subsystem and key = the_key;
             delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
             is_waiting := true;
@@ -361,13 +361,14 @@ begin
             if not gaia.end_wait(the_subsystem, the_key, rows_max) then
                 -- One dependency stays open, so that the pass comes back to the job.
                 update gaia.dependency set state = 'waiting'
-                where ctid = coalesce(last_met, (
-                    select ctid from gaia.dependency where subsystem = the_subsystem and key = the_key and always limit 1));
+                where ctid = (
+                    select ctid from gaia.dependency where subsystem = the_subsystem and key = the_key and always
+                    order by progress = 'done' limit 1);
                 has_changed := false;
             end if;
         end if;
     end if;
-    if (gaia.is_blocked(the_subsystem, the_key), gaia.progress_of(the_subsystem, the_key)) is distinct from (was_blocked, old_progress) then
+    if gaia.is_blocked(the_subsystem, the_key) <> was_blocked or gaia.progress_of(the_subsystem, the_key) <> old_progress then
         perform gaia.wake_dependents(the_subsystem, the_key);
     end if;
     return has_changed;

@@ -96,7 +96,8 @@ final class ContextAPI: Sendable {
     private func upstream(_ request: Request) async throws -> String {
         let (one, from) = try (request.body.identity("job"), request.body.identity("from"))
         guard one == nil || from == nil else { throw InvalidJobDocument("give 'job' or 'from', not both") }
-        guard let isFailed = Bool(request.body.json("failed")?.text ?? "false"), !isFailed || (one ?? from) == nil else {
+        guard let isFailed = Bool(request.body.json("failed")?.text ?? "false"), !isFailed || (one ?? from) == nil
+        else {
             throw InvalidJobDocument("'failed' must be true or false, and cannot be combined with 'job' or 'from'")
         }
         let (ledger, job) = (LedgerWorkflows(store: web.store), request.claim.identity)
@@ -151,8 +152,10 @@ final class ContextAPI: Sendable {
         guard let always = Bool(body.json("always")?.text ?? "false"), next != nil || !always else {
             throw InvalidJobDocument("'always' must be true or false, and needs 'before'")
         }
-        guard let onFailure = Bool(body.json("on_failure")?.text ?? "false"), !onFailure || next != nil && !always else {
-            throw InvalidJobDocument("'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'")
+        guard let onFailure = Bool(body.json("on_failure")?.text ?? "false"), !onFailure || next != nil && !always
+        else {
+            throw InvalidJobDocument(
+                "'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'")
         }
         let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)
@@ -166,7 +169,7 @@ final class ContextAPI: Sendable {
         }
         try await LedgerWorkflows(store: web.store).enqueue(
             children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
-            always: always, onFailure: onFailure,            by: request.job)
+            always: always, onFailure: onFailure, by: request.job)
         for child in children { web.unfinished.add(child, for: caller) }
         let ids = children.map { child in
             var json = JSONWriter()

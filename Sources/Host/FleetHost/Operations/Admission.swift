@@ -105,7 +105,9 @@ extension Features {
         }
         let after = try document.after.map { upstream in
             let name = try Upstream.identity(upstream.job)
-            return Upstream(JobIdentity(subsystem: name.subsystem, key: try key(name.key)).description, always: upstream.always, onFailure: upstream.onFailure)
+            return Upstream(
+                JobIdentity(subsystem: name.subsystem, key: try key(name.key)).description, always: upstream.always,
+                onFailure: upstream.onFailure)
         }
         return JobDocument(
             job: job, payload: document.payload, delay: document.delay, cron: document.cron, after: after)
