@@ -70,6 +70,7 @@ extension LedgerModel {
     private func delay(_ settlement: Settlement) -> Int64? {
         switch settlement {
         case .retry(_, let delay, _), .snooze(let delay): delay.milliseconds
+        case .suspend: 36_525 * 86_400_000
         case .succeed, .discard, .cancel, .markIndeterminate, .handBack, .awaitLimit: nil
         }
     }
