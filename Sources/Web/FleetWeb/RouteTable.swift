@@ -18,7 +18,7 @@ final class RouteTable: Sendable {
     }
 
     private let router: RouterResponder<BasicRequestContext>
-    /// By path and method.
+    /// By the path with numbered placeholders, and by method.
     private let matches: [String: [HTTPRequest.Method: Match]]
     /// The longest prefix first.
     private let groups: [(prefix: [String], group: RouteGroup)]
@@ -36,10 +36,13 @@ final class RouteTable: Sendable {
             for route in group.routes {
                 let pattern = segments(group.prefix) + segments(route.path)
                 let path = "/" + pattern.joined(separator: "/")
-                if matches[path] == nil { router.get(RouterPath(path)) { _, _ in Response(status: .ok) } }
+                // The router needs the same name for the placeholders of all routes at one place.
+                let shape =
+                    "/" + pattern.enumerated().map { $1.hasPrefix("{") ? "{p\($0)}" : $1 }.joined(separator: "/")
+                if matches[shape] == nil { router.get(RouterPath(shape)) { _, _ in Response(status: .ok) } }
                 for method in route.methods {
-                    precondition(matches[path]?[method] == nil, "there are two routes for \(method) \(path)")
-                    matches[path, default: [:]][method] = Match(
+                    precondition(matches[shape]?[method] == nil, "there are two routes for \(method) \(path)")
+                    matches[shape, default: [:]][method] = Match(
                         group: group, route: .success(route), needs: route.needs, path: path, pattern: pattern)
                 }
             }
