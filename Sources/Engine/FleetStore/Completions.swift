@@ -161,7 +161,7 @@ extension FleetStore {
     private static let suspensionMilliseconds: Int64 = 36_525 * 86_400_000
 
     /// The statement that makes jobs wait in their steps, if any of them does. It must follow the completion, in its transaction.
-    package static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
+    private static func suspending(_ completions: [Completion]) -> [(PostgresStatement, [PostgresValue])] {
         let claims = completions.filter { $0.settlement == .suspend }.map { ClaimID($0.identity, token: $0.token) }
         return claims.isEmpty ? [] : [(SQL.suspend, claims.values)]
     }

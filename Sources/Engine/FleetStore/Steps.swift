@@ -99,6 +99,10 @@ extension StepAnswer {
         case "erased":
             self = .invalid(
                 "the result of the step '\(name)' was erased; to run it again: gaia job replay \(job) --from \(name)")
+        case "too-large":
+            self = .invalid(
+                "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "
+                    + "send or return references instead, and then: gaia job replay \(job) --from \(name)")
         default: throw UnknownState(name: answer)
         }
     }

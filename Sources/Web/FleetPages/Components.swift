@@ -10,7 +10,7 @@ package enum Tone: String {
         switch state {
         case "succeeded", "done": self = .good
         case "discarded", "failed", "dead-lettered": self = .bad
-        case "retrying", "indeterminate", "blocked", "timed-out": self = .warning
+        case "retrying", "indeterminate", "blocked", "timed-out", "too-large": self = .warning
         case "running", "cancelling": self = .active
         default: self = .note
         }

@@ -244,6 +244,122 @@ struct StepLedgerTests {
         }
     }
 
+    @Test("After a restore, an operator decides about the at-most-once steps of a job that was running")
+    func lostIntent() async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.checkTimeline()
+            let worker = try await ledger.worker()
+            _ = try await Attempt("k", in: ledger, by: worker)
+            let survivor = try await Attempt("survivor", in: ledger)
+            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.store.checkTimeline()
+            _ = try await ledger.store.beginEpoch(worker: worker.worker, lease: .seconds(60))
+            #expect(try await survivor.write("a", .start) == .started)
+
+            for (name, decision) in [("a", "succeeded"), ("b", "retry")] {
+                #expect(try await Attempt("k", in: ledger).write(name, .start) == .stale)
+                #expect(try await ledger.record("k").errors.contains("'\(name)' may have run before"))
+                let resolve = "select gaia.resolve('test', 'k', '\(decision)', step => '\(name)')"
+                #expect(try await ledger.lines(resolve) == ["resolved"])
+            }
+            let last = try await Attempt("k", in: ledger)
+            #expect(try await last.write("a", .start) == .succeeded(output: "null"))
+            for name in ["b", "c"] { #expect(try await last.write(name, .start) == .started) }
+        }
+    }
+
+    @Test("Waits and steps that have begun cannot add results without end")
+    func openStepsAreBounded() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await Attempt("k", in: ledger)
+            try await attempt.write("begun", .start)
+            for name in ["a", "b"] { try await attempt.write(name, .signal("go", within: nil)) }
+            try await ledger.pool.script("update gaia.job set step_bytes = \(StepLimit.totalBytes - 1)")
+            for payload in [1, 2] { try await Self.signal(payload, in: ledger) }
+            _ = try await Self.due("k", in: ledger)
+            #expect(try await attempt.write("a", .signal("go", within: nil)) == .succeeded(output: "1"))
+            #expect(try await attempt.refusal("b", .signal("go", within: nil)).contains("'b' exceeds the limit"))
+            try await ledger.pool.script("update gaia.job set step_bytes = \(3 * StepLimit.totalBytes)")
+            #expect(try await attempt.refusal("begun", Self.record("1")).contains("results of a job"))
+        }
+    }
+
+    @Test("SQL refuses a signal or a result that nests too deeply", arguments: [100, 101])
+    func nesting(depth: Int) async throws {
+        try await Ledger.with { ledger in
+            let token = try await Attempt("k", in: ledger).ownership.token
+            let json = String(repeating: "[", count: depth) + "1" + String(repeating: "]", count: depth)
+            for call in ["signal('test/k', 'go', '\(json)')", "record_step('test/k', \(token), 'a', '\(json)')"] {
+                var state: String?
+                do { try await ledger.pool.script("select gaia.\(call)") } catch {
+                    state = (error as? PostgresError)?.sqlState ?? "other"
+                }
+                #expect(state == (depth > 100 ? "22023" : nil))
+            }
+        }
+    }
+
+    @Test("A forgotten step does not count, and the same result in another notation is no second step")
+    func repeats() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await Attempt("k", in: ledger)
+            for write in [StepWrite.start, .forget, .start, .forget] { try await attempt.write("a", write) }
+            try await attempt.write("a", Self.record(#"{"a": 1, "b": 2}"#))
+            let answer = try await attempt.write("a", Self.record(#"{"b":2,"a":1}"#))
+            #expect(answer == .succeeded(output: #"{"a": 1, "b": 2}"#))
+            #expect(try await ledger.lines("select steps::text from gaia.job") == ["1"])
+        }
+    }
+
+    @Test("A job cannot call a job that waits behind it in its group")
+    func childInGroup() async throws {
+        try await Ledger.with { ledger in
+            let parent = try await Attempt("k", in: ledger)
+            try await parent.write("a", Self.call(key: "child"))
+            try await ledger.pool.script("update gaia.job set group_name = 'g'")
+            #expect(try await parent.refusal("b", Self.call(key: "child")).contains("use another group"))
+        }
+    }
+
+    @Test("A call that a replay reopens hears of a child that ends in an open transaction")
+    func reopenedCall() async throws {
+        try await Ledger.with { ledger in
+            let failure = JobFailure(.permanent, code: "broken", message: "")
+            let first = try await Attempt("k", in: ledger)
+            try await first.write("a", Self.call(key: "child"))
+            try await Attempt.child("child", in: ledger).end(.discard(failure))
+            try await first.write("a", Self.call(key: "child"))
+            try await first.end(.discard(failure))
+            try await ledger.pool.script("select gaia.replay('test', 'child'), gaia.follow_wakes(100)")
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select gaia.cancel('test', 'child')")
+                try await ledger.pool.script("select gaia.replay('test', 'k')")
+                let second = try await Attempt("k", in: ledger)
+                #expect(try await second.write("a", Self.call(key: "child")) == .waiting)
+                try await second.end()
+                #expect(try await Self.due("k", in: ledger) == "never")
+                try await application.script("commit")
+            }
+            #expect(try await Self.due("k", in: ledger) == "0")
+        }
+    }
+
+    @Test("A signal does not put a held job to sleep")
+    func held() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await Attempt("k", in: ledger)
+            try await attempt.write("a", .sleep(.days(1)))
+            try await attempt.end(.handBack)
+            try await ledger.pool.script(
+                """
+                update gaia.job set state = 'scheduled', not_before = now() + '100 years';
+                insert into gaia.scheduled_job (subsystem, key, due_at, reason) select subsystem, key, not_before, 'held' from gaia.job
+                """)
+            try await Self.signal(1, in: ledger)
+            #expect(try await Self.due("k", in: ledger) == "never")
+        }
+    }
+
     @Test("A lost worker makes a job indeterminate only inside an at-most-once step, even if the job was cancelled")
     func lostWorker() async throws {
         try await Ledger.with { ledger in

@@ -173,8 +173,8 @@ struct PullStepTests {
     }
 
     @Test(
-        "Every end of an attempt that was told to wait suspends the job, and a repeat gets the same answer",
-        arguments: [("suspend", ""), ("complete", ""), ("fail", #", "message": "m""#), ("release", "")])
+        "An attempt that was told to wait cannot complete its job, and a repeat gets the same answer",
+        arguments: [("suspend", ""), ("complete", "")])
     func openWait(verb: String, more: String) async throws {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
@@ -185,6 +185,18 @@ struct PullStepTests {
             #expect(again["attempt"]?.int == 1 && again["steps"]?["s"]?["output"]?.int == 5)
             #expect(try await worker.end(verb, job, more) == "scheduled")
             #expect(try await worker.end("complete", again) == "succeeded")
+        }
+    }
+
+    @Test("A failure or a release beside a wait does not suspend the job")
+    func failureBesideWait() async throws {
+        try await PullFleet.use { pull in
+            let (worker, job) = try await pull.working()
+            #expect(try await worker.step("signal", "go", job).state == "waiting")
+            #expect(try await worker.end("release", job) == "queued")
+            let again = try await worker.claim()
+            #expect(try await worker.step("signal", "go", again).state == "waiting")
+            #expect(try await worker.end("fail", again, #", "message": "no mail was sent""#) == "retrying")
         }
     }
 

@@ -197,16 +197,6 @@ begin
     return 'cancelled';
 end $$;
 
--- Whether two payloads have the same content.
-create or replace function gaia.is_same_payload(one text, other text) returns boolean
-language plpgsql immutable as $$
-begin
-    return one = other or one::jsonb = other::jsonb;
-exception when data_exception or program_limit_exceeded then
-    -- jsonb cannot store all valid JSON, such as "\u0000".
-    return false;
-end $$;
-
 -- Runs a discarded or cancelled job again under its own key, from its first attempt. The caller has locked it. Its errors and its steps
 -- are kept, and `note` is added to the errors. Its age and its deadline start again.
 create or replace function gaia.run_again(the_subsystem text, the_key text, note text, the_payload text default null) returns void
@@ -268,7 +258,7 @@ begin
         end if;
         -- The step would read the same signal again, so nobody could replace a bad one.
         delete from gaia.signal where key = the_key and subsystem = the_subsystem and read_by = from_step;
-    elsif j.steps > 0 and the_payload is not null and not gaia.is_same_payload(the_payload, j.payload) then
+    elsif j.steps > 0 and the_payload is not null and not gaia.is_same_json(the_payload, j.payload) then
         first_number := 1;
     end if;
     if first_number is not null then
@@ -356,6 +346,8 @@ begin
     set state = case when goes_on then 'queued' else decision end,
         token = token + 1,
         crashes = 0,
+        -- If this step has not run, the lost attempt got no further.
+        steps_doubted = steps_doubted and decision <> 'retry',
         -- The lost attempt was not the job's fault. It does not count after a step, and otherwise the job gets another one.
         attempt = case when step is null then attempt else greatest(attempt - 1, 0) end,
         attempts_max = case when goes_on and step is null then greatest(attempts_max, attempt + 1) else attempts_max end,

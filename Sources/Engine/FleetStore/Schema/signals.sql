@@ -69,8 +69,13 @@ end $$;
 -- Errors: object_not_in_prerequisite_state (55000) if the job has ended; unique_violation (23505) if the key belongs to another
 -- signal; program_limit_exceeded (54000) if too many signals wait; invalid_parameter_value (22023).
 create or replace function gaia.signal(job text, name text, payload jsonb default 'null', key text default null) returns text
-language sql security definer set search_path = pg_catalog, pg_temp as $$
-    select gaia.send_signal($1, $2, coalesce($3, 'null')::text, $4)
-$$;
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    if gaia.is_too_deep(payload) then
+        raise exception 'the signal ''%'' has a payload that nests deeper than 100 levels; flatten it', name
+            using errcode = 'invalid_parameter_value';
+    end if;
+    return gaia.send_signal(job, name, coalesce(payload, 'null')::text, key);
+end $$;
 
 revoke execute on function gaia.send_signal, gaia.signal(text, text, jsonb, text) from public;

@@ -19,6 +19,10 @@ language sql immutable as $$
         '''' || left(coalesce(the_name, ''), 60) || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
 $$;
 
+-- The programs refuse such JSON, as in `CanonicalJSON.depthMax`. A worker might be unable to read the claim that contains it.
+create or replace function gaia.is_too_deep(value jsonb) returns boolean
+language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;
+
 -- Has the leader look at a job after this transaction has committed.
 create or replace function gaia.wake_later(the_subsystem text, the_key text) returns void
 language plpgsql as $$
@@ -35,10 +39,14 @@ declare
     one gaia.step;
     bytes bigint := 0;
     is_erased boolean;
+    -- The name of each unread signal. With it, thousands of waits do not each search all signals.
+    unread text[];
+    place integer;
 begin
     for one in
-        select * from gaia.step
-        where key = j.key and subsystem = j.subsystem and state = 'waiting' and name = coalesce(only_name, name)
+        select * from gaia.step where key = j.key and subsystem = j.subsystem and name = only_name and state = 'waiting'
+        union all
+        select * from gaia.step where only_name is null and key = j.key and subsystem = j.subsystem and state = 'waiting'
         order by number
     loop
         if one.kind = 'call' then
@@ -53,6 +61,11 @@ begin
             end if;
         elsif one.kind = 'signal' then
             continue when one.token <> j.token;
+            if unread is null then
+                unread := array(select name from gaia.signal where key = j.key and subsystem = j.subsystem and read_by is null);
+            end if;
+            place := array_position(unread, one.signal);
+            continue when place is null and coalesce(one.until > now(), true);
             update gaia.signal set read_by = one.name
             where ctid = (
                 select ctid from gaia.signal s
@@ -64,9 +77,16 @@ begin
             one.state := case when found and one.output is null then 'erased' when found then 'succeeded'
                 when one.until <= now() then 'timed-out' end;
             continue when one.state is null;
+            if found and place is not null then
+                unread[place] := null;
+            end if;
         else
             continue when one.until > now();
             one.state := 'succeeded';
+        end if;
+        if j.step_bytes + bytes + octet_length(one.output) > (gaia.step_limits()).total_bytes then
+            one.state := 'too-large';
+            one.output := null;
         end if;
         update gaia.step set state = one.state, output = one.output, finished_at = now()
         where key = j.key and subsystem = j.subsystem and name = one.name;
@@ -99,7 +119,9 @@ begin
     end if;
     select case when count(*) > 0 then least(min(case state when 'waiting' then until else now() end), j.deadline_at) end into due
     from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = j.token;
-    if due < j.not_before then
+    -- A held job runs as soon as it is resumed. Its last attempt may have been interrupted beside a wait.
+    if due < j.not_before and not exists (
+        select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason || '' = 'held') then
         perform gaia.make_due(the_subsystem, the_key, due);
     end if;
 end $$;
@@ -187,13 +209,26 @@ end $$;
 create or replace function gaia.wake_callers() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
+    -- A replay of the caller can reopen a failed call before this transaction commits.
     perform gaia.wake_later(subsystem, key) from gaia.step
-    where child_key = new.key and child_subsystem = new.subsystem and state || '' = 'waiting';
+    where child_key = new.key and child_subsystem = new.subsystem and state || '' in ('waiting', 'failed');
     return null;
 end $$;
 -- Not "update of state": an erasure cancels a job in another trigger.
 create or replace trigger job_called after update on gaia.job
 for each row when (new.is_called and new.state <> old.state and new.finished_at is not null) execute function gaia.wake_callers();
+
+-- An attempt from before a failover or a restore may have run at-most-once steps whose intents were lost. If its job runs again, an
+-- operator decides about each such step that it reaches, until the answer is that one has not run.
+create or replace function gaia.doubt_steps() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    new.steps_doubted := old.steps_doubted or gaia.may_have_ended(old.token);
+    return new;
+end $$;
+create or replace trigger job_doubted before update of state on gaia.job
+for each row when (old.state = 'running' and (new.token <> old.token or new.state in ('queued', 'indeterminate')))
+execute function gaia.doubt_steps();
 
 -- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.
 create or replace function gaia.start_child(
@@ -202,12 +237,19 @@ language plpgsql as $$
 declare
     depth_max constant integer := (gaia.step_limits()).call_depth;
     callers record;
+    child_group text;
     hint text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
     child_key := j.subsystem || '/' || j.key || '/' || the_name || case when j.step_round > 0 then '~' || j.step_round else '' end;
     child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
         else left(the_name, 30) || '~' || encode(sha256(convert_to(child_key, 'UTF8')), 'hex') end);
+    -- A job that exists keeps its own group.
+    select case when finished_at is null then group_name end into child_group
+    from gaia.job where subsystem = child_subsystem and key = child_key;
+    if not found then
+        child_group := child ->> 'group';
+    end if;
     with recursive caller (subsystem, key, depth) as (
         select j.subsystem, j.key, 1
         union
@@ -220,7 +262,7 @@ begin
     select max(c.depth) as depth,
         bool_or((c.subsystem, c.key) = (start_child.child_subsystem, start_child.child_key)
             or gaia.waits_for(array[start_child.child_subsystem], array[start_child.child_key], c.subsystem, c.key)) as is_cycle,
-        bool_or(c.subsystem = start_child.child_subsystem and child ->> 'group' = (
+        bool_or(c.subsystem = start_child.child_subsystem and child_group = (
             select group_name from gaia.job where subsystem = c.subsystem and key = c.key)) as shares_group
     into callers
     from (select * from caller limit 10000) c;
@@ -268,7 +310,7 @@ end $$;
 -- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
--- - 'stale': the token no longer owns the job;
+-- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.doubt_steps;
 -- - 'busy': with `is_shared`, another transaction has locked the job. Calls cannot share a transaction, because they lock their child;
 -- - 'invalid': `result` says why.
 create or replace function gaia.write_step(
@@ -307,9 +349,10 @@ begin
             'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
         when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and span > interval '3660 days'
             then 'needs a time from 0 to 10 years'
-        -- A step that has begun must be able to end.
-        when one.name is not null then null
-        when j.steps >= limits.steps then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
+        -- A step that has begun must be able to end, so it can exceed the limit. But thousands of them must not add up.
+        when one.name is not null and (bytes = 0 or j.step_bytes <= 2 * limits.total_bytes) then null
+        when one.name is null and j.steps >= limits.steps
+            then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
         when j.step_bytes + bytes > limits.total_bytes then format(
             'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
         end;
@@ -324,13 +367,16 @@ begin
             -- The attempt has asked again, and need not wait any more.
             update gaia.step set awaited_by = null where key = the_key and subsystem = the_subsystem and name = the_name;
         end if;
-        answer := case when verb = 'record' and one.token = the_token and one.output <> value then 'repeated' else one.state end;
+        answer := case when verb = 'record' and one.token = the_token and not gaia.is_same_json(one.output, value) then 'repeated'
+            else one.state end;
         result := one.output;
         return;
     elsif verb = 'forget' then
         if one.name is not null then
             delete from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
-            update gaia.job set steps_started = steps_started - 1 where subsystem = the_subsystem and key = the_key;
+            -- A step that is throttled again and again must not use up the job's steps.
+            update gaia.job set steps_started = steps_started - 1, steps = steps - (steps = one.number)::integer
+            where subsystem = the_subsystem and key = the_key;
         end if;
         answer := 'forgotten';
         return;
@@ -357,6 +403,16 @@ begin
             case when verb in ('sleep', 'signal') then now() + span end, case verb when 'record' then now() end);
         update gaia.job set steps = steps + 1, step_bytes = step_bytes + bytes, steps_started = steps_started + (verb = 'start')::integer
         where subsystem = the_subsystem and key = the_key;
+        if verb = 'start' and j.steps_doubted then
+            update gaia.job
+            set state = 'indeterminate', token = token + 1, finished_at = now(), errors = gaia.with_error(
+                errors, gaia.error_of(subsystem, key, 'step', attempt, null) || jsonb_build_object('message', format(
+                    'the step ''%s'' may have run before a failover or a restore, and must not be repeated; decide with: '
+                    'gaia job resolve --step', the_name)))
+            where subsystem = the_subsystem and key = the_key;
+            perform gaia.publish_now(the_subsystem, the_key);
+            answer := 'stale';
+        end if;
     elsif verb = 'record' then
         update gaia.step set state = answer, output = value, finished_at = now()
         where key = the_key and subsystem = the_subsystem and name = the_name;
@@ -391,6 +447,9 @@ declare
 begin
     if (strpos(job, '/') > 0 and token is not null) is not true then
         raise exception 'the step ''%'' needs its job as SUBSYSTEM/KEY, and the token of the attempt', name
+            using errcode = 'invalid_parameter_value';
+    elsif gaia.is_too_deep(output) then
+        raise exception 'the step ''%'' has a result that nests deeper than 100 levels; flatten it', name
             using errcode = 'invalid_parameter_value';
     end if;
     perform from gaia.job j where j.subsystem = the_subsystem and j.key = the_key and j.token = token and j.state = 'running'
@@ -441,6 +500,6 @@ create or replace trigger job_steps after delete on gaia.job
 for each row when (old.steps > 0) execute function gaia.delete_steps();
 
 revoke execute on function gaia.wake_later, gaia.end_waits, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.follow_wakes,
-    gaia.wake_callers, gaia.start_child, gaia.write_step, gaia.record_step, gaia.forget_steps,
+    gaia.wake_callers, gaia.doubt_steps, gaia.start_child, gaia.write_step, gaia.record_step, gaia.forget_steps,
     gaia.count_steps, gaia.delete_steps
 from public;

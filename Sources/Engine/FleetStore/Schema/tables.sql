@@ -145,6 +145,8 @@ create table gaia.job (
     step_bytes bigint not null default 0,
     -- How often an operator has made it forget steps.
     step_round integer not null default 0,
+    -- The database may have lost steps of an attempt: see gaia.doubt_steps.
+    steps_doubted boolean not null default false,
     -- Whether a step of another job has called it.
     is_called boolean not null default false,
 
@@ -599,8 +601,8 @@ create table gaia.step (
     number integer not null,
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
     -- 'started': it must not be repeated, and has begun. 'failed': its child has. 'timed-out': no signal came in time.
-    -- 'erased': it had succeeded, and its output was erased with a person.
-    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased')),
+    -- 'erased': it had succeeded, and its output was erased with a person. 'too-large': the job had no room for the result of this wait.
+    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased', 'too-large')),
     -- The last attempt that wrote it, and the last one that was told to wait for it.
     token bigint not null,
     awaited_by bigint,

@@ -49,8 +49,10 @@ package struct PulledAttempt: Sendable {
             (outcome, interruption) = (.failed(JobFailure(.unsafe, code: "worker-lost", message: why)), nil)
         }
         let reason = if case .failed(let failure) = outcome { failure.message } else { "its attempt has ended" }
+        // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
+        let mustWait = if case .succeeded = outcome { isWaiting } else { false }
         outcome = outcome.after(
-            interruption, timeout: .zero, suspension: isWaiting ? .suspended : nil,
+            interruption, timeout: .zero, suspension: mustWait ? .suspended : nil,
             unfinished: startedStep.map { .indeterminate(step: $0, reason: reason) })
         var random = SystemRandomNumberGenerator()
         let settlement = Settlement(
@@ -315,7 +317,7 @@ extension FleetStore {
                 .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
             let values = Self.completeArguments(
                 [completion], .textArray([identity.subsystem]), .textArray([identity.key]), name)
-            _ = try await session.pipeline([(Self.completeStatement, values)] + Self.suspending([completion]))
+            _ = try await session.pipeline([(Self.completeStatement, values)])
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }
