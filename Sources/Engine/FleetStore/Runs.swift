@@ -18,7 +18,7 @@ package struct RunSummary: Sendable, Equatable {
     }
 
     package let name: String
-    /// The number of jobs in each state that occurs: a ``JobState``, `waiting` or `blocked` (for other jobs), `sleeping` (in a step),
+    /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobSearch/waits``,
     /// or `skipped` (it runs only on failure, and nothing failed).
     package let counts: [String: Int]
     /// Whether the run has more jobs than were counted. The newest are counted.
@@ -30,7 +30,8 @@ package struct RunSummary: Sendable, Equatable {
 
     /// The keys of ``counts``, in the order of a job's life.
     package static let jobStates = [
-        "waiting", "blocked", "scheduled", "queued", "running", "sleeping", "retrying", "succeeded", "skipped",
+        "waiting", "blocked", "scheduled", "queued", "running", "sleeping", "awaiting-signal", "awaiting-call",
+        "retrying", "succeeded", "skipped",
         "discarded", "indeterminate", "cancelled",
     ]
 
@@ -232,7 +233,8 @@ extension FleetStore {
             }
             let cancellation = try first.get("requested_at", as: PostgresTimestamp?.self).map {
                 try RunCancellation(
-                    requestedAt: $0.iso8601, reason: first.get("reason"), includesCleanup: first.get("includes_cleanup"))
+                    requestedAt: $0.iso8601, reason: first.get("reason"), includesCleanup: first.get("includes_cleanup")
+                )
             }
             if counts.isEmpty, cancellation == nil { return nil }
             return try RunSummary(

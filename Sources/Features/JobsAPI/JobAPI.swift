@@ -56,7 +56,9 @@ package final class JobAPI: WebPart {
                     try await self.show($0)
                 },
             ])
-        return [jobs] + context.routes([ForgetPerson.self, LiftErasure.self])
+        let slashInName = "the path of a run is /v1/runs/NAME; write a '/' in its name as %2F"
+        let runs = RouteGroup("/v1/runs", notFound: { _ in slashInName }, [])
+        return [jobs, runs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
                 ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
                 ListFailures.self, SignalJob.self, ListSteps.self, ResolveJob.self, RunJobNow.self,

@@ -24,7 +24,7 @@ extension JobExplainer {
                 return "The signal '\(name)' has arrived, and the leader wakes the job"
             }
             return
-                "It waits for the signal '\(name)'\(until); send it with: gaia job signal \(record.identity) \(Self.word(name))"
+                "It waits for the signal '\(name)'\(until); send it with: gaia job signal \(record.identity) \(Self.word(name)) --payload JSON"
         }
         guard let child = step.child else {
             return "It sleeps in '\(step.name)'\(until); to end the sleep: gaia job run-now \(record.identity)"

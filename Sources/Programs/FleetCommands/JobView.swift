@@ -32,7 +32,9 @@ package struct JobView {
             let fraction = progress["fraction"].flatMap { Double($0.text) } ?? 0
             add("progress", "\(Int(fraction * 100)) % \(progress["note"]?.plain ?? "")")
         }
-        if self["crashes"] != "0" { add("crashes", "\(self["crashes"]) workers died while they ran it") }
+        if self["crashes"] != "0" {
+            add("crashes", "\(self["crashes"]) \(self["crashes"] == "1" ? "worker" : "workers") died while running it")
+        }
         add("run", members["run"]?.plain)
         add("backoff", members["backoff"]?.plain)
         let priority =

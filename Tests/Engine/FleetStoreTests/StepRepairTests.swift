@@ -136,6 +136,9 @@ struct StepRepairTests {
                 #expect(found.jobs.count == count)
             }
             #expect(try await store.overview().overdue == 0)
+
+            try await ledger.pool.script("update gaia.job set run = 'r'")
+            #expect(try await store.run(named: "r")?.summary.counts == ["awaiting-signal": 1])
         }
     }
 

@@ -99,6 +99,7 @@ struct DashboardTests {
             try await eventually("the job to wait") { try await web.fleet.job("k")?.state == "scheduled" }
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/job?id=test/k", showing: "Payload of 'vote'")
+                #expect(try await visitor.value("$('[aria-label=Signals] label').childNodes.length") == "2")
                 for (number, payload) in [(1, "1.10"), (2, "[2]")] {
                     try await visitor.wait("$('[name=key]')?.value.startsWith('page-\(number)-')")
                     try await visitor.fill("json", payload)

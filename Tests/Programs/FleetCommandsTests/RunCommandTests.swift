@@ -139,6 +139,7 @@ struct RunCommandTests {
             #expect(hidden.text.contains("broken") && !hidden.text.contains("secret"), "\(hidden)")
             #expect(try await send(viewer, path + "/cancel", "{}").status == 403)
             #expect(try await send(viewer, "/v1/runs?after=nonsense").isProblem(400, "'next'"))
+            #expect(try await send(viewer, "/v1/runs/cron/nightly/1").isProblem(404, "%2F"))
             #expect(try await web.fleet.store.run(named: name)?.summary.cancellation == nil)
 
             let local = web.fleet.place.environment

@@ -101,8 +101,8 @@ language sql stable as $$
             when 'indeterminate' then
                 'its worker was lost while it ran, and the job must not be repeated; decide with: gaia job resolve'
             when 'step' then (
-                select format('the step ''%s'' has begun, has no result, and must not be repeated; decide with: gaia job resolve --step',
-                    min(s.name))
+                select format('the step ''%1$s'' has begun, has no result, and must not be repeated; '
+                    'decide with: gaia job resolve KEY --step ''%1$s''', min(s.name))
                 from gaia.step s where s.key = the_key and s.subsystem = the_subsystem and s.state = 'started')
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'

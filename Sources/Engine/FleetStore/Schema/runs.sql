@@ -28,7 +28,7 @@ language sql stable as $$
     select case
         when j.state = 'cancelled' and j.errors -> -1 ->> 'code' = 'not-needed' then 'skipped'
         when j.not_before = gaia.never() then gaia.wait_of(j.subsystem, j.key, j.not_before)
-        when j.state = 'scheduled' and j.steps > 0 and gaia.wait_of(j.subsystem, j.key, j.not_before) is not null then 'sleeping'
+        when j.state = 'scheduled' and j.steps > 0 then coalesce(gaia.wait_of(j.subsystem, j.key, j.not_before), j.state)
         else j.state end
 $$;
 

@@ -166,7 +166,8 @@ extension DashboardPages {
         let step = record.summary.steps.first(where: \.isStarted)?.name
         let inputs: HTML = """
             \(with: step, { HTML.hidden(["step": $0]) })\
-            <label>What happened\(with: step, { " in the step \($0, max: 200)" })?<select name='decision' required><option></option>
+            <label><span>What happened\(with: step, { " in the step \($0, max: 200)" })?</span>\
+            <select name='decision' required><option></option>
             <option value='succeeded'>It took effect</option><option value='retry'>No effect: run it again</option>
             <option value='discarded'>No effect: discard \(step == nil ? "it" : "the job")</option></select></label>
             <label>Result as JSON, if it took effect<input name='output'></label><label>Reason<input name='reason' maxlength='400'></label>

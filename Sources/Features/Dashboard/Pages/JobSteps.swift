@@ -20,9 +20,7 @@ extension DashboardPages {
         ) { step in
             [
                 "\(step.name, max: 200)", "\(step.kind.rawValue) \(target(of: step))", .state(step.state),
-                .time(step.startedAt),
-                step.finishedAt == nil ? "\(with: step.until, { "until \($0)" })" : .time(step.finishedAt),
-                result(of: step, record),
+                .time(step.startedAt), end(of: step), result(of: step, record),
             ]
         }
         let link: HTML? = next.map { after in
@@ -30,6 +28,12 @@ extension DashboardPages {
             return "<a href='\(target)'>\(after == 0 ? "All from the first" : "Next steps")</a>"
         }
         return .section("Steps", aside: "\(steps.count) of \(record.summary.stepCount) \(link ?? "")", table)
+    }
+
+    private func end(of step: StepRecord) -> HTML {
+        if let time = step.finishedAt { return .time(time) }
+        guard let until = step.until else { return "" }
+        return "\(step.signal == nil ? "ends" : "times out") \(HTML.time(until))"
     }
 
     private func target(of step: StepRecord) -> HTML {

@@ -14,7 +14,7 @@ extension DashboardPages {
             button(
                 "Send signal", "signal", ["id": self["id"], "name": signal.name, "key": "page-\(signal.wait)"],
                 isPrimary: true,
-                inputs: "<label>Payload of '\(signal.name, max: 400)', as JSON<input name='json'></label>")
+                inputs: "<label><span>Payload of '\(signal.name, max: 400)', as JSON</span><input name='json'></label>")
         }
         if forms.isEmpty { return "" }
         return .section("Signals", "\(for: forms, { "<div class='filters'>\($0)</div>" })")

@@ -150,12 +150,15 @@ final class ContextAPI: Sendable {
         }
         let next = try body.identity("before")
         guard let always = Bool(body.json("always")?.text ?? "false"), next != nil || !always else {
-            throw InvalidJobDocument("'always' must be true or false, and needs 'before'")
+            throw InvalidJobDocument(
+                "'always' must be true or false, and needs 'before'; "
+                    + #"in 'after', write {"job": "SUBSYSTEM/KEY", "always": true}"#)
         }
         guard let onFailure = Bool(body.json("on_failure")?.text ?? "false"), !onFailure || next != nil && !always
         else {
             throw InvalidJobDocument(
-                "'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'")
+                "'on_failure' must be true or false, needs 'before', and cannot be combined with 'always'; "
+                    + #"in 'after', write {"job": "SUBSYSTEM/KEY", "on_failure": true}"#)
         }
         let wanted = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
         try web.unfinished.requireRoom(for: caller)

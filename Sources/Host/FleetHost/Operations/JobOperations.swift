@@ -279,8 +279,10 @@ package struct ReplayJob: FleetOperation {
             try await context.store.replay([(record.identity, changed)], from: from, token: token)
         }
         guard answers == [.replayed] else {
-            throw Problem.wrongState(
-                "\(record.identity) is not discarded, or has run again since; see: gaia job show \(record.identity)")
+            let cause =
+                record.state == JobState.discarded.rawValue
+                ? "has run again since" : "is \(record.state), and only a discarded job can be replayed"
+            throw Problem.wrongState("\(record.identity) \(cause); see: gaia job explain \(record.identity)")
         }
         return context.document(of: try await context.job(subsystem, key).record ?? record)
     }
