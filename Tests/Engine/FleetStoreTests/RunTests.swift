@@ -12,6 +12,7 @@ extension Ledger {
     /// Enqueues a job of the run `r` by SQL.
     fileprivate func add(_ key: String, after: String = "[]", _ more: String = "") async throws {
         try await pool.script("select gaia.enqueue_after('\(after)', 'test.do.v1', '{}', '\(key)', run => 'r'\(more))")
+        try await pool.script("update gaia.job set payload_hash = sha256('{}') where key = '\(key)'")
     }
 
     fileprivate func states() async throws -> [String: String] {
@@ -251,6 +252,85 @@ struct RunTests {
             _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
             try await ledger.followWakes(term: term)
             #expect(try await ledger.states()["tidy"] == "scheduled")
+        }
+    }
+
+    @Test("A retry is refused while a clean-up job is between two attempts, or a job that it has enqueued waits")
+    func begunCleanup() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .discard(Self.broken))
+            try await ledger.add("tidy", after: #"[{"job": "test/a", "always": true}]"#)
+            try await ledger.followWakes(term: term)
+            _ = try await ledger.complete("tidy", ledger.start("tidy", by: owner), .snooze(delay: .zero))
+            #expect(try await ledger.store.retryRun("r").busyJob == Ledger.identity("tidy"))
+
+            let tidy = try await ledger.start("tidy", by: owner)
+            try await ledger.pool.script(
+                """
+                select gaia.fan_out('test', 'tidy', \(tidy.token), null,
+                    '[{"type": "test.do.v1", "key": "part", "payload": {}}]', '[]', null, null, false)
+                """)
+            _ = try await ledger.complete("tidy", tidy, .succeed(output: "null"))
+            #expect(try await ledger.store.retryRun("r").busyJob == Ledger.identity("part"))
+            _ = try await ledger.store.cancel(Ledger.identity("part"), reason: "no")
+            #expect(try await ledger.store.retryRun("r").retried == 2)
+        }
+    }
+
+    @Test("A failed on_failure job that is run again waits for a replayed job, and is skipped if that has succeeded")
+    func failedCleanup() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .discard(Self.broken))
+            for key in ["replayed", "retried"] {
+                try await ledger.add(key, after: #"[{"job": "test/a", "on_failure": true}]"#)
+                try await ledger.followWakes(term: term)
+                _ = try await ledger.complete(key, ledger.start(key, by: owner), .discard(Self.broken))
+            }
+            try await ledger.pool.script("select gaia.replay('test', 'replayed'), gaia.replay('test', 'a')")
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.states()["replayed"] == "waiting")
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.store.retryRun("r").retried == 1)
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.states() == ["a": "succeeded", "replayed": "skipped", "retried": "skipped"])
+        }
+    }
+
+    @Test("Retention keeps the cancelled jobs through which a clean-up job waits")
+    func waitsThrough() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            let a = try await ledger.start("a", by: owner)
+            try await ledger.add("b", after: #"["test/a"]"#)
+            try await ledger.add("c", after: #"["test/b"]"#)
+            try await ledger.add("tidy", after: #"[{"job": "test/c", "always": true}]"#)
+            _ = try await ledger.store.cancel(Ledger.identity("b"), reason: "no")
+            try await ledger.followWakes(term: term)
+            try await ledger.pool.script(
+                """
+                update gaia.job set finished_at = now() - interval '1 year' where state = 'cancelled';
+                delete from gaia.scheduled_job
+                """)
+            _ = try await ledger.store.retain(pages: 0..<100, Retention(), term: term)
+            #expect(try await ledger.states().keys.sorted() == ["a", "b", "c", "tidy"])
+            _ = try await ledger.complete("a", a, .succeed(output: "null"))
+            try await ledger.followWakes(term: term)
+            #expect(try await ledger.states()["tidy"] == "scheduled")
+        }
+    }
+
+    @Test("The rows that a large run has left in gaia.wake do not hold up a later job")
+    func manyWakes() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (owner, term) = (try await ledger.worker(), try await ledger.store.beginTerm(name: "d"))
+            try await ledger.pool.script("select gaia.wake_later('test', 'k' || n) from generate_series(1, 500) n")
+            _ = try await ledger.complete("a", ledger.start("a", by: owner), .succeed(output: "null"))
+            try await ledger.add("b", after: #"["test/a"]"#)
+            #expect(try await ledger.store.followWakes(atMost: 10, term: term).hasMore)
+            #expect(try await ledger.states()["b"] == "scheduled")
         }
     }
 

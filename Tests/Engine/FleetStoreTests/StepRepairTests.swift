@@ -112,7 +112,7 @@ struct StepRepairTests {
             #expect(try await steps(ledger) == ["ship failed"])
 
             _ = try await store.replay([(job, nil)])
-            try await ledger.pool.script("select gaia.run_again('test', 'kid', 'again')")
+            try await ledger.pool.script("select gaia.run_again('{test}', '{kid}', 'again')")
             #expect(try await store.playAttempt("k", ["ship": .child("kid")], then: .suspend) == [.waiting])
         }
     }

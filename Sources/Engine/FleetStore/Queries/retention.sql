@@ -24,6 +24,15 @@ with gone as (
             where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
               and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
                 not in ('succeeded', 'cancelled'))
+          -- A clean-up job waits through it for a job that can still run.
+          and not exists (
+            select from gaia.dependency d
+            where d.subsystem || '/' || d.key = j.subsystem || '/' || j.key and d.progress = 'busy'
+              and (select u.finished_at is null or u.state = 'cancelled' from gaia.job u
+                where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key) is not false
+              and exists (
+                select from gaia.dependency n where n.upstream_subsystem || '/' || n.upstream_key = j.subsystem || '/' || j.key offset 0)
+            offset 0)
           -- Its caller has no copy of its result yet.
           and not (j.is_called and exists (
             select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))

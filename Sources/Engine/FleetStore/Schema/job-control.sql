@@ -197,12 +197,12 @@ begin
     return 'cancelled';
 end $$;
 
--- Runs a discarded or cancelled job again under its own key, from its first attempt. The caller has locked it. Its errors and its steps
--- are kept, and `note` is added to the errors. Its age and its deadline start again.
-create or replace function gaia.run_again(the_subsystem text, the_key text, note text, the_payload text default null) returns void
+-- Runs discarded or cancelled jobs again under their own keys, from their first attempts and in this order. The caller has locked them.
+-- Their errors and their steps are kept, and `note` is added to the errors. Their ages and their deadlines start again.
+create or replace function gaia.run_again(subsystems text[], keys text[], note text, the_payload text default null) returns void
 language plpgsql as $$
 declare
-    has_steps boolean;
+    one record;
 begin
     update gaia.job
     set token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, replayed_at = now(),
@@ -215,19 +215,34 @@ begin
             then sha256(convert_to(coalesce(the_payload, payload), 'UTF8')) end,
         errors = gaia.with_error(errors, jsonb_build_object(
             'kind', 'replayed', 'code', 'replayed', 'message', note, 'attempt', attempt, 'worker', '', 'at', gaia.time_text(now())))
-    where subsystem = the_subsystem and key = the_key
-    returning steps > 0 into has_steps;
-    if has_steps then
+    where ctid = any (array(
+        select (select ctid from gaia.job where subsystem = n.subsystem and key = n.key) from unnest(subsystems, keys) n (subsystem, key)));
+    for one in
+        select * from unnest(subsystems, keys) n (subsystem, key)
+        where (select steps > 0 from gaia.job where subsystem = n.subsystem and key = n.key)
+    loop
         -- A failed call asks its child again, which may be replayed too, before or after this job. If not, the call fails again.
         update gaia.step s set state = 'waiting', output = null, finished_at = null, awaited_by = null
-        where key = the_key and subsystem = the_subsystem and state = 'failed'
+        where key = one.key and subsystem = one.subsystem and state = 'failed'
           and exists (select from gaia.job c where c.subsystem = s.child_subsystem and c.key = s.child_key offset 0);
-        perform gaia.count_steps(the_subsystem, the_key);
-    end if;
-    delete from gaia.discarded_job where subsystem = the_subsystem and key = the_key;
-    -- An old request to cancel the job would end it again.
-    delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
-    perform gaia.publish_now(the_subsystem, the_key);
+        perform gaia.count_steps(one.subsystem, one.key);
+    end loop;
+    delete from gaia.discarded_job
+    where ctid = any (array(
+        select (select ctid from gaia.discarded_job where subsystem = n.subsystem and key = n.key)
+        from unnest(subsystems, keys) n (subsystem, key)));
+    -- An old request to cancel a job would end it again.
+    delete from gaia.cancellation
+    where ctid = any (array(
+        select (select ctid from gaia.cancellation where subsystem = n.subsystem and key = n.key)
+        from unnest(subsystems, keys) n (subsystem, key)));
+    -- A microsecond apart, so that the leader stages them in this order. An erasure may just have ended a job.
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, now() - (cardinality(keys) - number) * interval '1 microsecond', (
+        select case when finished_at is null then 'scheduled' else 'answer' end from gaia.job where subsystem = n.subsystem and key = n.key)
+    from unnest(subsystems, keys) with ordinality n (subsystem, key, number)
+    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
+    perform pg_notify('gaia_scheduled_job', '');
 end $$;
 
 -- Runs a discarded job again. A job in any other state is not changed, so that no effect is repeated. Its recorded steps are kept. With
@@ -264,7 +279,7 @@ begin
     if first_number is not null then
         perform gaia.forget_steps(the_subsystem, the_key, first_number);
     end if;
-    perform gaia.run_again(the_subsystem, the_key, concat_ws(
+    perform gaia.run_again(array[the_subsystem], array[the_key], concat_ws(
         ', ', 'run again by an operator', case when the_payload is not null then 'with another payload' end,
         'from the step ''' || from_step || ''''), the_payload);
     return 'replayed';

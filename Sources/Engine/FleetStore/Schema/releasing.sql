@@ -60,6 +60,10 @@ end $$;
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
 
+-- Whether a worker has claimed a job since it was stored or replayed.
+create or replace function gaia.has_begun(j gaia.job) returns boolean
+language sql immutable as $$ select j.state = 'running' or coalesce(j.claimed_at >= coalesce(j.replayed_at, j.claimed_at), false) $$;
+
 -- The progress of a job and of all that comes before it: see gaia.dependency. Null if the ledger does not have the job.
 create or replace function gaia.progress_of(the_subsystem text, the_key text) returns text
 language plpgsql stable as $$
@@ -149,8 +153,8 @@ language sql stable as $$
     left join lateral (
         -- A job that has not started can wait again. Not one of a group, which would then hold up the jobs that it waits for.
         select not_before = gaia.never() as is_waiting,
-            not_before = gaia.never() or claimed_at is null and finished_at is null and group_name is null as can_wait
-        from gaia.job where subsystem = d.subsystem and key = d.key offset 0
+            not_before = gaia.never() or not gaia.has_begun(j) and finished_at is null and group_name is null as can_wait
+        from gaia.job j where subsystem = d.subsystem and key = d.key offset 0
     ) j on true
     left join lateral (
         select state, not_before = gaia.never() as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed

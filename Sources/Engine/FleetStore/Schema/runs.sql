@@ -141,22 +141,51 @@ begin
     perform pg_notify('gaia_control', '');
 end $$;
 
--- Lets a locked job wait again for the upstream jobs that it has not seen end, or that may run again. Returns false if there are none.
-create or replace function gaia.wait_again(the_subsystem text, the_key text) returns boolean
+-- Lets locked jobs wait again for the upstream jobs that they have not seen end, or that may run again. A job that runs only on failure is
+-- judged again too. This can take the lock of a backlog.
+create or replace function gaia.wait_again(subsystems text[], keys text[]) returns void
 language plpgsql as $$
+declare
+    one record;
+    waiting tid[] := '{}';
+    clock gaia.backlog_clock;
+    groups text[];
 begin
-    update gaia.dependency d set state = 'waiting', progress = 'busy', since = now()
-    where subsystem = the_subsystem and key = the_key and not is_call
-      and (state <> 'met' or always and progress <> 'done' or gaia.is_unfinished(d.upstream_subsystem, d.upstream_key));
-    if not found then
-        return false;
-    end if;
-    update gaia.job
-    set state = 'scheduled', not_before = gaia.never(), message_seen_at = null,
-        due_at = case when not_before < now() + interval '50 years' then not_before else due_at end
-    where subsystem = the_subsystem and key = the_key;
-    delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
-    return true;
+    for one in
+        select n.*, (select ctid from gaia.job where subsystem = n.subsystem and key = n.key) as row_id
+        from unnest(subsystems, keys) n (subsystem, key)
+        where exists (select from gaia.dependency d where d.subsystem = n.subsystem and d.key = n.key offset 0)
+    loop
+        update gaia.dependency d set state = 'waiting', progress = 'busy', since = now()
+        where subsystem = one.subsystem and key = one.key and not is_call
+          and (state <> 'met' or always and progress <> 'done' or (
+            select d.on_failure or u.finished_at is null from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key));
+        continue when not found;
+        delete from gaia.scheduled_job where subsystem = one.subsystem and key = one.key;
+        waiting := waiting || one.row_id;
+    end loop;
+    for one in
+        with changed as (
+            update gaia.job
+            set state = 'scheduled', not_before = gaia.never(), message_seen_at = null,
+                due_at = case when not_before < now() + interval '50 years' then not_before else due_at end
+            where ctid = any (waiting)
+            returning subsystem, key
+        )
+        select subsystem, array_agg(key) as keys from changed c
+        where exists (select from gaia.backlog b where b.key = c.key and b.subsystem = c.subsystem offset 0)
+        group by subsystem order by subsystem
+    loop
+        -- They leave the backlog, or they could hold up the jobs that they wait for. Rows that others depend on stay.
+        clock := gaia.lock_backlog(one.subsystem);
+        with gone as (
+            delete from gaia.backlog
+            where key = any (one.keys) and subsystem = one.subsystem and state || '' <> 'taken' and turn = position
+            returning group_name
+        )
+        select array_agg(group_name) filter (where group_name is not null) into groups from gone;
+        perform gaia.open_lanes(clock, gaia.advance_groups(one.subsystem, groups));
+    end loop;
 end $$;
 
 -- Whether a retry of its run must leave a discarded or cancelled job as it is. A job that is not repeatable may have had its effect if
@@ -170,7 +199,7 @@ $$;
 -- Lifts the request to cancel a run, and runs its discarded and cancelled jobs again, in the caller's transaction.
 --   select * from gaia.retry_run('import-2026-12-27');
 -- `outcome` is 'retried'; 'unknown'; or 'busy' if nothing was changed, because `busy_job` must end first. That job was asked to stop, and
--- would end as cancelled after the retry, or it is a clean-up job, which must not run beside the others.
+-- would end as cancelled after the retry, or it is part of a clean-up that has begun, which must not run beside the others.
 -- This can take the lock of a backlog, so commit at once.
 create or replace function gaia.retry_run(
     run text, out outcome text, out retried integer, out indeterminate integer, out left_out integer, out was_cancelled boolean,
@@ -181,10 +210,9 @@ declare
     the_run constant text := retry_run.run;
     request gaia.run_cancellation;
     one record;
-    again text[] := '{}';
-    waiting text[] := '{}';
-    clock gaia.backlog_clock;
-    groups text[];
+    subsystems text[];
+    keys text[];
+    due_ats timestamptz[];
 begin
     perform gaia.check_run(the_run);
     select 'retried', 0, 0, 0, false into outcome, retried, indeterminate, left_out, was_cancelled;
@@ -194,12 +222,16 @@ begin
         return;
     end if;
     perform from gaia.job j
-    where run = the_run and (state in ('discarded', 'cancelled') or finished_at is null and claimed_at is null and exists (
+    where run = the_run and (state in ('discarded', 'cancelled') or finished_at is null and not gaia.has_begun(j) and exists (
         select from gaia.dependency d where d.subsystem = j.subsystem and d.key = j.key offset 0))
     order by subsystem, key
     for no key update;
-    select min(subsystem || '/' || key) filter (where state = 'running' and (is_cleanup or exists (
-            select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0))),
+    select min(subsystem || '/' || key) filter (where case
+            when finished_at is not null or not_before = gaia.never() then false
+            -- One without dependencies was enqueued or called by a clean-up job.
+            when is_cleanup then gaia.has_begun(j)
+                or not exists (select from gaia.dependency d where d.subsystem = j.subsystem and d.key = j.key and d.always offset 0)
+            else state = 'running' and exists (select from gaia.cancellation c where c.subsystem = j.subsystem and c.key = j.key offset 0) end),
         count(*) filter (where state = 'indeterminate'), count(*) filter (where state in ('discarded', 'cancelled') and gaia.is_left_out(j))
     into busy_job, indeterminate, left_out
     from gaia.job j where run = the_run;
@@ -214,66 +246,44 @@ begin
         select c.ctid from gaia.job j, lateral (select ctid, * from gaia.cancellation where subsystem = j.subsystem and key = j.key offset 0) c
         where was_cancelled and j.run = the_run and c.reason = request.reason and c.requested_at >= request.requested_at));
 
-    for one in
-        with recursive stopped (subsystem, key) as (
-            select subsystem, key from gaia.job j
-            where run = the_run and state in ('discarded', 'cancelled') and gaia.state_in_run(j) <> 'skipped' and not gaia.is_left_out(j)
-            union
-            -- A job that was not needed may be needed after the retry.
-            select d.subsystem, d.key from stopped s, lateral (
-                select subsystem, key from gaia.dependency where upstream_subsystem || '/' || upstream_key = s.subsystem || '/' || s.key
-                offset 0) d
-            where (select j.run = the_run and gaia.state_in_run(j) = 'skipped' and not gaia.is_left_out(j)
-                from gaia.job j where j.subsystem = d.subsystem and j.key = d.key)
-        )
-        select j.*, count(*) over () as jobs from stopped s, lateral (
+    with recursive stopped (subsystem, key) as (
+        select subsystem, key from gaia.job j
+        where run = the_run and state in ('discarded', 'cancelled') and not gaia.is_not_needed(state, errors) and not gaia.is_left_out(j)
+        union
+        -- A job that was not needed may be needed after the retry.
+        select d.subsystem, d.key from stopped s, lateral (
+            select subsystem, key from gaia.dependency where upstream_subsystem || '/' || upstream_key = s.subsystem || '/' || s.key
+            offset 0) d
+        where (select j.run = the_run and gaia.is_not_needed(j.state, j.errors) and not gaia.is_left_out(j)
+            from gaia.job j where j.subsystem = d.subsystem and j.key = d.key)
+    )
+    select count(*), array_agg(subsystem), array_agg(key), array_agg(due_at) into retried, subsystems, keys, due_ats
+    from (
+        select j.* from stopped s, lateral (
             select subsystem, key, created_at, group_position, case when claimed_at is null then due_at end as due_at from gaia.job
             where subsystem = s.subsystem and key = s.key and state in ('discarded', 'cancelled')
             for no key update) j
         order by j.created_at, j.group_position nulls first, j.subsystem, j.key
-    loop
-        perform gaia.run_again(one.subsystem, one.key, 'run again with its run');
-        retried := retried + 1;
-        again := again || (one.subsystem || '/' || one.key);
-        if one.due_at > now() then
-            update gaia.job set state = 'scheduled', not_before = one.due_at where subsystem = one.subsystem and key = one.key;
-        end if;
-        -- A microsecond apart, so that the leader stages them in this order.
-        update gaia.scheduled_job
-        set due_at = case when one.due_at > now() then one.due_at else now() - (one.jobs - retried) * interval '1 microsecond' end
-        where subsystem = one.subsystem and key = one.key;
+    ) ordered;
+    if retried = 0 then
+        return;
+    end if;
+    perform gaia.run_again(subsystems, keys, 'run again with its run');
+    for one in select * from unnest(subsystems, keys, due_ats) n (subsystem, key, due_at) where due_at > now() loop
+        update gaia.job set state = 'scheduled', not_before = one.due_at where subsystem = one.subsystem and key = one.key;
+        update gaia.scheduled_job set due_at = one.due_at where subsystem = one.subsystem and key = one.key;
     end loop;
 
-    -- The retried jobs wait again, and so do jobs that have not started and saw one of them end, such as a clean-up job.
-    for one in
-        select split_part(job, '/', 1) as subsystem, substr(job, strpos(job, '/') + 1) as key from unnest(again) job
+    -- The retried jobs wait again, and so do clean-up jobs and others that have not started and saw a job end without success.
+    perform gaia.wait_again(array_agg(subsystem), array_agg(key))
+    from (
+        select * from unnest(subsystems, keys) n (subsystem, key)
         union
-        select j.subsystem, j.key from gaia.job j
-        where retried > 0 and j.run = the_run and j.finished_at is null and j.claimed_at is null and exists (
+        select subsystem, key from gaia.job j
+        where run = the_run and finished_at is null and not gaia.has_begun(j) and exists (
             select from gaia.dependency d
-            where d.subsystem = j.subsystem and d.key = j.key and d.state = 'met'
-              and gaia.is_unfinished(d.upstream_subsystem, d.upstream_key)
-            offset 0)
-        order by 1, 2
-    loop
-        if gaia.wait_again(one.subsystem, one.key) and gaia.is_in_backlog(one.subsystem, one.key) then
-            waiting := waiting || (one.subsystem || '/' || one.key);
-        end if;
-    end loop;
-    -- They leave the backlog, or they could hold up the jobs that they wait for. Rows that others depend on stay.
-    for one in
-        select split_part(job, '/', 1) as subsystem, array_agg(substr(job, strpos(job, '/') + 1)) as keys
-        from unnest(waiting) job group by 1 order by 1
-    loop
-        clock := gaia.lock_backlog(one.subsystem);
-        with gone as (
-            delete from gaia.backlog
-            where key = any (one.keys) and subsystem = one.subsystem and state || '' <> 'taken' and turn = position
-            returning group_name
-        )
-        select array_agg(group_name) filter (where group_name is not null) into groups from gone;
-        perform gaia.open_lanes(clock, gaia.advance_groups(one.subsystem, groups));
-    end loop;
+            where d.subsystem = j.subsystem and d.key = j.key and d.state = 'met' and d.always and d.progress <> 'done' offset 0)
+    ) n;
 end $$;
 
 revoke execute on function gaia.cancel_with_run, gaia.notice_cancelled_run, gaia.sweep_run, gaia.cancel_run, gaia.wait_again, gaia.retry_run

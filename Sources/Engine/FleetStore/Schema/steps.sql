@@ -157,7 +157,16 @@ begin
     end if;
 end $$;
 
+-- Locks the job of a row. Returns false if another transaction has locked it.
+create or replace function gaia.can_wake(w gaia.wake) returns boolean
+language plpgsql as $$
+begin
+    return exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key for no key update skip locked)
+        or not exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key offset 0);
+end $$;
+
 -- The leader's work on gaia.wake. Rows of locked jobs stay. A row that causes an error goes to the end, and `failure` has the error.
+-- Half of a round goes to the newest rows, so that a signal does not wait for the rows of a large run that was cancelled or retried.
 create or replace function gaia.follow_wakes(rows_max integer, out followed integer, out has_more boolean, out failure text)
 language plpgsql as $$
 declare
@@ -168,12 +177,8 @@ begin
         with gone as (
             delete from gaia.wake
             where ctid = any (array(
-                select ctid from gaia.wake w
-                where exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key for no key update skip locked)
-                   or not exists (select from gaia.job j where j.subsystem = w.subsystem and j.key = w.key offset 0)
-                order by id
-                limit rows_max
-                for update skip locked))
+                select ctid from gaia.wake w where gaia.can_wake(w) order by id limit rows_max - rows_max / 2 for update skip locked
+            ) || array(select ctid from gaia.wake w where gaia.can_wake(w) order by id desc limit rows_max / 2 for update skip locked))
             returning *
         )
         select subsystem, key, count(*) as rows, bool_or(upstream_key is null) as is_for_steps,
@@ -499,7 +504,7 @@ end $$;
 create or replace trigger job_steps after delete on gaia.job
 for each row when (old.steps > 0) execute function gaia.delete_steps();
 
-revoke execute on function gaia.wake_later, gaia.end_waits, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.follow_wakes,
+revoke execute on function gaia.wake_later, gaia.end_waits, gaia.wake_job, gaia.make_due, gaia.suspend, gaia.can_wake, gaia.follow_wakes,
     gaia.wake_callers, gaia.doubt_steps, gaia.start_child, gaia.write_step, gaia.record_step, gaia.forget_steps,
     gaia.count_steps, gaia.delete_steps
 from public;
