@@ -140,6 +140,8 @@ struct CleanupTests {
             try await ledger.run(
                 "child", to: .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "unsure")))
             #expect(try await ledger.woken("report", "tidy") == [isCancelled ? "cancelled" : "blocked", "scheduled"])
+            try await ledger.pool.script("select gaia.resolve('test', 'child', 'succeeded')")
+            #expect(try await ledger.woken("tidy") == [isCancelled ? "scheduled" : "waiting"])
         }
     }
 

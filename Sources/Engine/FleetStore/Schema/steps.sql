@@ -123,6 +123,10 @@ begin
     if due < j.not_before and not exists (
         select from gaia.scheduled_job where subsystem = the_subsystem and key = the_key and reason || '' = 'held') then
         perform gaia.make_due(the_subsystem, the_key, due);
+        -- It had waited for a child that needed an operator.
+        perform gaia.wake_dependents(the_subsystem, the_key) where exists (
+            select from gaia.dependency
+            where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and progress || '' = 'stopped');
     end if;
 end $$;
 
