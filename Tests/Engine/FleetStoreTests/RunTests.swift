@@ -299,6 +299,32 @@ struct RunTests {
         }
     }
 
+    @Test("A run has failed if its jobs wait only for an indeterminate child, or behind a failed job of their group")
+    func needsOperator() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let owner = try await ledger.worker()
+            try await ledger.store.setMode(.fair, of: "test")
+            let caller = try await ledger.start("caller", by: owner)
+            try await ledger.pool.script(
+                """
+                select gaia.write_step('test', 'caller', \(caller.token), 'call', 'it',
+                    '{"type": "test.do.v1", "key": "child", "payload": {"n": 1}}', null, false)
+                """)
+            _ = try await ledger.complete("caller", caller, .suspend)
+            for key in ["first", "second"] { try await ledger.add(key, ", group_name => 'g'") }
+            try await ledger.pool.script("select gaia.admit('test', '{first,second}')")
+            #expect(try await ledger.summary().counts == ["awaiting-call": 1, "scheduled": 1, "queued": 2])
+            try await ledger.pool.script(
+                """
+                update gaia.job set state = 'indeterminate', finished_at = now(), payload_hash = sha256('{}')
+                where key in ('child', 'first');
+                select gaia.settle('test', '{first}', array[null::timestamptz], true)
+                """)
+            #expect(try await ledger.summary().counts == ["blocked": 2, "indeterminate": 2])
+            #expect(try await ledger.summary().state == .failed)
+        }
+    }
+
     @Test("Retention keeps the cancelled jobs through which a clean-up job waits")
     func waitsThrough() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

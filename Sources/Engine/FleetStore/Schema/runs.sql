@@ -22,13 +22,34 @@ language sql stable as $$ select (extract(epoch from moment) * 1000000)::bigint 
 create or replace function gaia.moment(microseconds bigint) returns timestamptz
 language sql stable as $$ select timestamptz 'epoch' + microseconds * interval '1 microsecond' $$;
 
+-- Whether a job waits only for children that are indeterminate, or that wait in this way themselves.
+create or replace function gaia.awaits_operator(the_subsystem text, the_key text, depth integer default 0) returns boolean
+language plpgsql stable as $$
+declare
+    one gaia.step;
+begin
+    for one in select * from gaia.awaited_steps(the_subsystem, the_key) loop
+        if one.kind <> 'call' or depth > (gaia.step_limits()).call_depth then
+            return false;
+        elsif not exists (select from gaia.job where subsystem = one.child_subsystem and key = one.child_key and state = 'indeterminate') then
+            if not gaia.awaits_operator(one.child_subsystem, one.child_key, depth + 1) then
+                return false;
+            end if;
+        end if;
+    end loop;
+    return found;
+end $$;
+
 -- The state of a job as its run shows it: see `RunSummary.jobStates`.
 create or replace function gaia.state_in_run(j gaia.job) returns text
 language sql stable as $$
     select case
         when j.state = 'cancelled' and j.errors -> -1 ->> 'code' = 'not-needed' then 'skipped'
         when j.not_before = gaia.never() then gaia.wait_of(j.subsystem, j.key, j.not_before)
+        when j.state = 'scheduled' and j.steps > 0 and gaia.awaits_operator(j.subsystem, j.key) then 'blocked'
         when j.state = 'scheduled' and j.steps > 0 then coalesce(gaia.wait_of(j.subsystem, j.key, j.not_before), j.state)
+        -- Behind a failed job of its group.
+        when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'blocked'
         else j.state end
 $$;
 
