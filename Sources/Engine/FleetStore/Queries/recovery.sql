@@ -74,7 +74,7 @@ with judged as materialized (
     from (
         select * from judged n
         where verdict in ('lost', 'new', 'recheck')
-          and not exists (select from gaia.scheduled_job a where a.subsystem = n.subsystem and a.key = n.key)
+          and not exists (select from gaia.scheduled_job a where a.subsystem = n.subsystem and a.key = n.key offset 0)
           -- A remote worker does not look for rechecks.
           and case when verdict = 'recheck' then not exists (select from gaia.worker w where w.id = n.owner and w.mode = 'remote')
             else not gaia.is_delivered_by_backlog(n.subsystem, n.key) end
