@@ -79,6 +79,9 @@ def filter_failure(context, failure, case, response):
     # The name of a step counts bytes, and the child of a call has the rules of any job.
     if response.status_code == 422 and "step.invalid" in response.text:
         return False
+    # Only one decision has an output, and the name of a step counts bytes and has no slash.
+    if response.status_code == 422 and any(map(response.text.count, ("an output needs", "cannot name a step", "a reason cannot contain"))):
+        return False
     # The types of a registration must fit its subsystems.
     if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
         return False
