@@ -38,7 +38,7 @@ def work(stop, batch, handle):
         if stop.is_set():
             break
         claim = {"request": str(number), "max": batch}
-        answer = send("complete", jobs=done, claim=claim)["claim"] if done else send("claim?wait=1", **claim)
+        answer = send("complete?wait=1", jobs=done, claim=claim)["claim"] if done else send("claim?wait=1", **claim)
         done = []
         for job in answer["jobs"]:
             handle(job, send)

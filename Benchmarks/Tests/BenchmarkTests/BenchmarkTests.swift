@@ -76,7 +76,7 @@ struct BenchmarkTests {
             ]
         ),
         (
-            "steps --systems swift --rounds 1 --samples 5 --at-once 10 --sleepers 2000 --jobs 500",
+            "steps --systems swift --rounds 1 --samples 5 --at-once 10 --sleepers 2000 --settle 0 --jobs 500",
             ["swift, one job, p50", "swift, 10 at once", "plain jobs, 2,000 sleeping / plain jobs, 0 sleeping"]
         ),
         (

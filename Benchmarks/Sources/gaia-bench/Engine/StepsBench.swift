@@ -42,6 +42,11 @@ struct StepsBench: Benchmark {
     var sleepers = 1_000_000
     @Option(help: "For sleeping: the number of plain jobs in each turn.")
     var jobs = 100_000
+    @Option(
+        help:
+            "For sleeping: seconds from the start of the dispatcher to each turn. A new leader first reads the ledger three times."
+    )
+    var settle = 10
     @Option(help: "A Python interpreter that has DBOS.")
     var python = "python3"
     @Option(help: "The directory of steps_app.py.")
@@ -55,6 +60,7 @@ struct StepsBench: Benchmark {
     func validate() throws {
         try checkCounts(rounds, samples, sleepers, jobs)
         try check("steps", [steps], in: 1...StepLimit.steps)
+        try check("settle", [settle], in: 0...3_600)
         try check("at-once", [atOnce], in: 1...500)
         if only != [.sleeping], systems != [.swift], !FileManager.default.isReadableFile(atPath: script) {
             throw ValidationError("--scripts: \(script) does not exist")
@@ -159,9 +165,10 @@ struct StepsBench: Benchmark {
                 try await asleep.store.fill(sleeping: sleepers)
                 try await inTurns(Array(zip(names, [awake, asleep])), rounds: rounds) { one, keys in
                     let (name, lab) = one
+                    try await lab.start(workers: 0)
+                    try await Task.sleep(for: .seconds(settle))
                     let outcome = try await lab.run(backlog: Load(count: jobs, keys: keys)) {
-                        try lab.launch("dispatcher")
-                        return try lab.launch("worker", count: 2)
+                        try lab.launch("worker", count: 2)
                     }
                     try await lab.fleet.stop()
                     lab.report.add(name, outcome.steadyPerSecond, "jobs/s")
