@@ -202,7 +202,9 @@ package struct RetryRun: FleetOperation {
             var parts = ["Retried \(Format.jobs(retried))."]
             if wasCancelled { parts.append("The run is no longer cancelled.") }
             if indeterminate > 0 { parts.append("Indeterminate, for gaia job resolve: \(Format.jobs(indeterminate)).") }
-            if leftOut > 0 { parts.append("Left out (erased, replaced, or stopped and not repeatable): \(Format.jobs(leftOut)).") }
+            if leftOut > 0 {
+                parts.append("Left out (erased, replaced, or stopped and not repeatable): \(Format.jobs(leftOut)).")
+            }
             return parts.joined(separator: " ")
         }
     }
