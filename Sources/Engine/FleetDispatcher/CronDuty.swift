@@ -29,6 +29,7 @@ struct CronDuty: Duty {
                     hasMore = true
                 }
             }
+            if !hasMore { try await store.judgeScheduledRuns(term: term) }
             return hasMore ? .zero : poll
         } catch let unfit as InvalidSchedule {
             // Pause it, or it would block all other schedules.

@@ -67,11 +67,13 @@ package struct CronRecord: Sendable {
     package let isOverdue: Bool
     /// How many ticks it has skipped since it was added.
     package let skipped: Int
+    /// How many runs have failed since the last one that succeeded, among those that ``ScheduledRun`` keeps.
+    package let failures: Int
 
-    /// `paused`, `invalid`, `overdue`, `waiting` or `active`.
+    /// `paused`, `invalid`, `overdue`, `failing`, `waiting` or `active`.
     package var state: String {
         if paused { return fault == nil ? "paused" : "invalid" }
-        return isOverdue ? "overdue" : waitsFor == nil ? "active" : "waiting"
+        return isOverdue ? "overdue" : failures > 0 ? "failing" : waitsFor == nil ? "active" : "waiting"
     }
 
     fileprivate init(_ row: PostgresRow) throws {
@@ -89,7 +91,30 @@ package struct CronRecord: Sendable {
         lastAt = try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601
         isOverdue = try row.get("late_seconds", as: Double.self) >= CronProblem.overdueAfter / .seconds(1)
         skipped = Int(try row.get("skipped", as: Int64.self))
+        failures = Int(try row.get("failures", as: Int64.self))
     }
+}
+
+/// How a run of a schedule went: the job of a tick, and all jobs that it caused. The ledger keeps the last 50 that have ended, also
+/// after retention has deleted their jobs.
+package struct ScheduledRun: Sendable, Equatable {
+    package enum State: String, Sendable, CaseIterable {
+        case running, succeeded, cancelled
+        /// A job is discarded, indeterminate or blocked. Others may still run.
+        case failed
+        /// The run has too many jobs to check, or they were erased.
+        case unknown
+    }
+
+    package let run: String
+    /// When its first job was created, as ISO 8601 in UTC.
+    package let at: String
+    package let state: State
+    /// The job that failed or was cancelled, and its error code.
+    package let job: JobIdentity?
+    package let code: String?
+    /// False once the leader has seen that its jobs are deleted.
+    package let hasJobs: Bool
 }
 
 /// What storing a schedule did.
@@ -178,6 +203,8 @@ package struct CronProblem: Sendable, Equatable {
     package let isInvalid: Bool
     /// Whether a tick that was due more than an hour ago waits for an earlier job.
     package let isBehind: Bool
+    /// How many runs have failed since the last one that succeeded. 0 if the schedule is paused.
+    package var failures = 0
 
     package static let overdueAfter: Duration = .seconds(60)
 }
@@ -267,6 +294,25 @@ extension FleetStore {
         }
     }
 
+    /// The latest runs of each of these schedules, newest first.
+    package func latestRuns(ofSchedules names: [String]) async throws -> [String: [ScheduledRun]] {
+        var runs: [String: [ScheduledRun]] = [:]
+        for row in try await pool.execute(SQL.cronResults, [.textArray(names)]) {
+            let run = try ScheduledRun(
+                run: row.get("run"), at: row.get("at", as: PostgresTimestamp.self).iso8601,
+                state: Self.word(row.get("state")),
+                job: row.get("job", as: String?.self).map(Self.identity(ofScheduled:)), code: row.get("code"),
+                hasJobs: row.get("has_jobs"))
+            runs[try row.get("name", as: String.self), default: []].append(run)
+        }
+        return runs
+    }
+
+    /// Notes how the runs of schedules are doing: see `gaia.judge_cron_runs`.
+    package func judgeScheduledRuns(term: Int64) async throws {
+        _ = try await pool.execute(SQL.cronJudge, [.int64(term)])
+    }
+
     func scheduleProblems() async throws -> [CronProblem] {
         let values: [PostgresValue] = [
             .double(CronProblem.overdueAfter / .seconds(1)), .int64(Int64(FleetOverview.countMax)),
@@ -274,7 +320,7 @@ extension FleetStore {
         return try await pool.execute(SQL.cronProblems, values).map { row in
             try CronProblem(
                 name: row.get(0), overdueSeconds: row.get(1), isSkipping: row.get(2), isInvalid: row.get(3),
-                isBehind: row.get(4))
+                isBehind: row.get(4), failures: Int(row.get(5, as: Int64.self)))
         }
     }
 

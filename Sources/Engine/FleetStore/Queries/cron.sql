@@ -81,14 +81,26 @@ where name = $1;
 -- $1 name, $2 how many
 select tick, reason, job from gaia.cron_skip where name = $1 order by tick desc limit $2;
 
+-- name: cronJudge
+-- $1 term
+select gaia.judge_cron_runs($1);
+
+-- name: cronResults
+-- The latest runs of some schedules, the newest first.
+-- $1 names
+select r.* from unnest($1::text[]) n (name), lateral (
+    select name, run, at, state, subsystem || '/' || key as job, code, check_at is not null as has_jobs
+    from gaia.cron_result where name = n.name offset 0) r
+order by r.at desc;
+
 -- name: cronProblems
 -- Schedules that raise an alarm, the most overdue first.
 -- $1 the seconds after which a schedule is overdue, $2 at most
 select name, case when late_seconds >= $1 then late_seconds end as overdue_seconds, is_skipping, fault is not null as is_invalid,
-    is_behind
+    is_behind, case when paused then 0 else failures end as failures
 from gaia.cron_status
-where late_seconds >= $1 or is_skipping or is_behind or fault is not null
-order by late_seconds desc, name
+where late_seconds >= $1 or is_skipping or is_behind or fault is not null or failures > 0 and not paused
+order by late_seconds desc, failures desc, name
 limit $2;
 
 -- name: cronPage

@@ -33,6 +33,9 @@ with gone as (
               and exists (
                 select from gaia.dependency n where n.upstream_subsystem || '/' || n.upstream_key = j.subsystem || '/' || j.key offset 0)
             offset 0)
+          -- Its schedule has not noted how it ended.
+          and (j.run is null or not exists (select from gaia.cron_result r where r.run = j.run and r.checked_at < j.finished_at
+            and r.check_at is not null offset 0))
           -- Its caller has no copy of its result yet.
           and not (j.is_called and exists (
             select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))

@@ -12,7 +12,12 @@ select c.*,
     not c.paused and c.skipped > 0 and coalesce((
         select s.reason <> 'paused' and s.tick > coalesce(c.last_at, '-infinity')
             or s.reason in ('missed', 'key-taken') and s.at > now() - interval '1 hour'
-        from gaia.cron_skip s where s.name = c.name order by s.tick desc limit 1), false) as is_skipping
+        from gaia.cron_skip s where s.name = c.name order by s.tick desc limit 1), false) as is_skipping,
+    -- How many runs have failed since the last one that succeeded.
+    (select count(*) from gaia.cron_result r
+        where r.name = c.name and r.state = 'failed' and r.at > coalesce((
+            select s.at from gaia.cron_result s where s.name = c.name and s.state = 'succeeded' order by s.at desc limit 1), '-infinity')
+    ) as failures
 from gaia.cron c;
 
 -- The local time of a zone, or null if there is no such zone. An error would stop all other schedules too.
@@ -119,7 +124,78 @@ begin
         return false;
     end if;
     insert into gaia.cron_job values (c.name, the_subsystem, the_key) on conflict do nothing;
+    -- If runs pile up, the oldest keep their rows, because they end first.
+    delete from gaia.cron_result
+    where run = any (the_key || array(select run from gaia.cron_result where name = c.name and state = 'running' order by at offset 49));
+    insert into gaia.cron_result (run, name) values (the_key, c.name);
     return true;
+end $$;
+
+-- The row of a run as its jobs are now. A run has failed as soon as one of its jobs needs an operator. `check_at` is null if no job is left.
+create or replace function gaia.judge_cron_run(r gaia.cron_result) returns gaia.cron_result
+language plpgsql stable as $$
+declare
+    jobs_max constant integer := 100000;
+    failed constant text[] := '{discarded, indeterminate, blocked}';
+    cause text := (select gaia.state_in_run(j) from gaia.job j where subsystem = r.subsystem and key = r.key and run || '' = r.run);
+    worst record;
+begin
+    if cause = any (failed) and r.state = 'failed' then
+        return r;
+    end if;
+    select *, count(*) over () as jobs into worst
+    from (
+        select subsystem, key, created_at, case
+            when s.state = any (failed) then 1 when finished_at is null then 2 when s.state = 'cancelled' then 3 else 4 end as rank,
+            case when s.state = 'blocked' then s.state when s.state <> 'succeeded' then errors -> -1 ->> 'code' end as code
+        from gaia.job j, lateral (select case when j.state = 'succeeded' then j.state else gaia.state_in_run(j) end offset 0) s (state)
+        where run = r.run order by created_at desc limit jobs_max
+    ) counted
+    order by rank, created_at limit 1;
+    if not found then
+        r.check_at := null;
+        r.state := case r.state when 'running' then 'unknown' else r.state end;
+    -- Retention may have deleted the job that decided, and left others. That improves nothing.
+    elsif r.key is null or cause is not null or worst.rank = 1 then
+        r.state := (array['failed', 'running', 'cancelled', case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end])[worst.rank];
+        r.subsystem := case when worst.rank in (1, 3) then worst.subsystem end;
+        r.key := case when worst.rank in (1, 3) then worst.key end;
+        r.code := case when worst.rank in (1, 3) then worst.code end;
+    end if;
+    return r;
+end $$;
+
+-- Updates the rows of gaia.cron_result that are due, for about 100 ms, so that no tick is late. A run has no moment at which it ends:
+-- a job can still be in the broker, or be replayed. So the leader looks again, with growing pauses, as long as the run has jobs.
+create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
+language plpgsql set enable_seqscan = off set jit = off as $$
+declare
+    r gaia.cron_result;
+    began timestamptz;
+    judged integer := 0;
+begin
+    for r in
+        select * from gaia.cron_result
+        where check_at <= now() and exists (select from gaia.leader where term = the_term)
+        order by check_at limit 500
+        for no key update skip locked
+    loop
+        began := clock_timestamp();
+        exit when judged > 0 and began > statement_timestamp() + interval '100 milliseconds';
+        r := gaia.judge_cron_run(r);
+        update gaia.cron_result
+        set state = r.state, subsystem = r.subsystem, key = r.key, code = r.code, checked_at = now(),
+            check_at = case when r.check_at is not null then now() + greatest(
+                '1 second', (clock_timestamp() - began) * 50,
+                least((now() - at) / 10, case when r.state in ('running', 'failed') then interval '30 seconds' else '1 hour' end)) end
+        where run = r.run;
+        delete from gaia.cron_result where run = any (array(
+            select run from gaia.cron_result
+            where run = any (array(select run from gaia.cron_result where name = r.name and state <> 'running' order by at desc offset 50))
+            for update skip locked));
+        judged := judged + 1;
+    end loop;
+    return judged;
 end $$;
 
 -- Takes one step for a schedule that is due: skips the ticks that are outdated, or else decides about the oldest tick. The call

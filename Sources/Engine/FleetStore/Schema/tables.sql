@@ -456,6 +456,23 @@ create table gaia.cron_job (
     primary key (name, subsystem, key)
 );
 
+-- How the latest runs of each schedule went. The rows outlive the jobs. See gaia.judge_cron_runs.
+create table gaia.cron_result (
+    run text primary key,
+    name text not null references gaia.cron on delete cascade,
+    at timestamptz not null default clock_timestamp(),
+    state text not null default 'running' check (state in ('running', 'succeeded', 'failed', 'cancelled', 'unknown')),
+    -- The job that made the run fail or count as cancelled, and its error code.
+    subsystem text,
+    key text,
+    code text,
+    -- When the leader last looked at the jobs, and when it looks again. Null if the jobs are gone.
+    checked_at timestamptz not null default '-infinity',
+    check_at timestamptz default now()
+);
+create index cron_result_latest on gaia.cron_result (name, at);
+create index cron_result_due on gaia.cron_result (check_at) where check_at is not null;
+
 -- The latest ticks of each schedule that created no job. docs/schedules.md explains the reasons.
 create table gaia.cron_skip (
     name text not null references gaia.cron on delete cascade,
