@@ -59,7 +59,7 @@ public struct InvalidParameters: Error, Sendable, CustomStringConvertible {
     public init(_ description: String) { self.description = description }
 }
 
-/// The job that a handler runs, and what the fleet offers the handler: steps, progress reports, locks and limits.
+/// The job that a handler runs, and what the fleet offers the handler: steps, a log, progress reports, locks and limits.
 public struct JobContext: Sendable {
     /// The context of the current handler, also in its child tasks. Nil outside of handlers. Log lines use it to name their job.
     @TaskLocal public static var current: JobContext?
@@ -90,6 +90,8 @@ public struct JobContext: Sendable {
     let steps: AttemptSteps?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
     var middleware: [any JobMiddleware] = []
+    /// Used by ``log(_:level:)``, and for the output of programs.
+    package let withLog: AttemptLog.Access
 
     private let report: @Sendable (JobProgress) -> Void
     private let confirm: @Sendable () async throws -> Void
@@ -104,6 +106,16 @@ public struct JobContext: Sendable {
     ///   - fraction: from 0 to 1; other values are clamped.
     ///   - note: a text for people, cut to 200 characters.
     public func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
+
+    /// Adds a line to the job's log, which its page and `gaia job logs` show. The call never waits: new lines are stored about once a
+    /// second, and before the outcome. They do not go to the worker's own log.
+    ///
+    /// An attempt keeps its first 200 and its last 300 lines. Everyone who can read the job's payload can read them.
+    ///
+    /// - Parameters:
+    ///   - text: cut to 2,000 bytes.
+    ///   - level: how serious it is.
+    public func log(_ text: String, level: JobLogLine.Level = .info) { withLog { $0.append(text, level: level) } }
 
     /// Checks in the ledger that this attempt still owns the job. Call it right before an effect that cannot be fenced by
     /// ``token``, such as renaming a finished file.
@@ -120,14 +132,17 @@ public struct JobContext: Sendable {
     ///   - steps: records steps. Without it, they throw.
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
+    ///   - withLog: called by ``log(_:level:)``.
     package init(
         type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
         run: String? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         confirm: @escaping @Sendable () async throws -> Void = {},
-        report: @escaping @Sendable (JobProgress) -> Void = { _ in }
+        report: @escaping @Sendable (JobProgress) -> Void = { _ in },
+        withLog: @escaping AttemptLog.Access = { _ in }
     ) {
+        self.withLog = withLog
         self.limits = limits
         self.workflows = workflows
         self.steps = steps

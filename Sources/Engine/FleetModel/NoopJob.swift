@@ -8,6 +8,7 @@ package struct NoopParameters: JobParameters {
             "limit": .string(description: "a rate limit of the fleet; the job takes one unit"),
             "permit": .string(description: "a concurrency limit of the fleet; the job holds a permit while it sleeps"),
             "steps": .integer(description: "how many empty steps to record first", min: 0, max: StepLimit.steps),
+            "lines": .integer(description: "how many lines to log first", min: 0, max: linesMax),
         ], required: [], additional: true)
 
     package var note: String?
@@ -19,9 +20,12 @@ package struct NoopParameters: JobParameters {
     package var permit: String?
     /// How many empty steps to record first.
     package var steps: Int?
+    /// How many lines to log first.
+    package var lines: Int?
 
     /// The maximum for ``ms``: ten minutes.
     package static let waitMax = 600_000
+    package static let linesMax = 100_000
 
     package init(note: String? = nil, ms: Int? = nil, limit: String? = nil, permit: String? = nil) {
         self.note = note
@@ -37,12 +41,16 @@ package struct NoopParameters: JobParameters {
         if let steps, !(0...StepLimit.steps).contains(steps) {
             throw InvalidParameters("'steps' must be from 0 to \(StepLimit.steps)")
         }
+        if let lines, !(0...Self.linesMax).contains(lines) {
+            throw InvalidParameters("'lines' must be from 0 to \(Self.linesMax)")
+        }
     }
 
     /// Every `gaia worker` runs this definition.
     package static let definition = JobDefinition(
         NoopParameters.self, summary: "does nothing; for tests and benchmarks", timeout: .seconds(900)
     ) { (parameters: NoopParameters, context: JobContext) async throws -> Void in
+        for index in 0..<(parameters.lines ?? 0) { context.log("line \(index + 1) of a job that does nothing else") }
         for number in 0..<(parameters.steps ?? 0) { _ = try await context.step("step-\(number)") { number } }
         if let limit = parameters.limit {
             try await context.limits.spend(1, of: limit)
