@@ -25,6 +25,12 @@ extension FleetStore {
         try await pool.script("vacuum analyze gaia.discarded_job")
     }
 
+    /// Fills the history of these types, as if each had run in every minute.
+    package func fillHistory(types: [String]) async throws {
+        try await pool.execute(SQL.fillHistory, [.textArray(types)])
+        try await pool.script("vacuum analyze gaia.history")
+    }
+
     package func hasOpenDependencies() async throws -> Bool { try await pool.execute(SQL.dependencyOpen).only().get(0) }
 
     /// The statements that claim and complete jobs, for a benchmark that runs them from C.

@@ -23,3 +23,15 @@ where subsystem = 'gaia' and key = md5(n::text);
 -- name: dependencyOpen
 -- Whether the leader has any dependency left to review.
 select exists (select from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy');
+
+-- name: fillHistory
+-- Fills all rows that retention keeps, for these types, their subsystems and the fleet. Each has 40 buckets of each kind.
+-- $1 types
+insert into gaia.history (step_s, at, scope, succeeded, retried, discarded, waits, wait_s, runs, run_s, wait_buckets, run_buckets)
+select step_s, date_bin(step_s * interval '1 second', now(), 'epoch') - n * step_s * interval '1 second', scope,
+    jobs - jobs / 50, jobs / 20, jobs / 50, jobs, jobs * 0.2, jobs, jobs * 0.2, buckets, buckets
+from (values (60, 49 * 60), (3600, 15 * 24), (86400, 181)) kept (step_s, steps), generate_series(0, steps - 1) n,
+    (select scope, count(*) as types from unnest($1::text[]) t, unnest(array[t, split_part(t, '.', 1), '*']) scope group by 1) s,
+    lateral (select types * step_s / 60 * 40 * (2 + n % 3) as jobs offset 0) j,
+    lateral (select array(select jobs / 40 << 8 | b from generate_series(16, 55) b) as buckets offset 0) b
+on conflict do nothing;
