@@ -1,9 +1,9 @@
 import FoundationEssentials
 
 /// Reads and writes times in payloads and outputs, such as `2026-01-31T08:00:00.5+01:00` (JSON Schema's `format: date-time`).
-enum RFC3339 {
+package enum RFC3339 {
     /// Nil if the text is not a valid time, for example 30 February.
-    static func date(_ text: String) -> Date? {
+    package static func date(_ text: String) -> Date? {
         var rest = text.utf8[...]
         func number(_ digits: Int, _ range: ClosedRange<Int>) -> Int? {
             let part = rest.prefix(digits)
@@ -41,7 +41,7 @@ enum RFC3339 {
     }
 
     /// In UTC, with microseconds. Nil if the year does not have four digits.
-    static func text(_ date: Date) -> String? {
+    package static func text(_ date: Date) -> String? {
         let time = date.timeIntervalSince1970
         guard time.isFinite else { return nil }
         var second = time.rounded(.down)

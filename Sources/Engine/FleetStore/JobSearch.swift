@@ -123,3 +123,27 @@ extension FleetStore {
         Int64(UInt32(position.dropFirst().prefix { $0 != "," }) ?? 0)
     }
 }
+
+/// Jobs that match a ``JobFilter``.
+package struct JobMatches: Sendable {
+    package var jobs: [JobSearch.Match] = []
+    /// The cursor to continue with. Nil if everything was searched. An answer can be short, or empty, and still have one.
+    package var next: String?
+}
+
+package struct JobCount: Sendable, Equatable {
+    package var jobs = 0
+    /// If not, there are at least that many.
+    package var isExact = true
+}
+
+extension FleetStore {
+    package func jobs(
+        matching filter: JobFilter, oldestFirst: Bool = false, after cursor: String? = nil, atMost limit: Int = 50,
+        within time: Duration = .milliseconds(80)
+    ) async throws -> JobMatches { JobMatches() }
+
+    package func count(_ filter: JobFilter, within time: Duration = .milliseconds(80)) async throws -> JobCount {
+        JobCount()
+    }
+}

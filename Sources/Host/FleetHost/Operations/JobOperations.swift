@@ -1,4 +1,5 @@
 import FleetModel
+import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
@@ -51,6 +52,21 @@ extension OperationContext {
         let found = visible(try await jobs(key, in: subsystem))
         guard found.isEmpty, subsystem == nil, let job = JobIdentity(key) else { return found }
         return visible(try await jobs(job.key, in: job.subsystem))
+    }
+
+    /// The filter with these ``JobFilter/fields``. It matches only jobs that the caller can read one by one.
+    package func filter(_ fields: [String: String]) throws -> JobFilter {
+        var filter: JobFilter
+        do { filter = try JobFilter(fields: fields) } catch { throw Problem.badRequest(error.description) }
+        guard let caller else { return filter }
+        let hidden =
+            try settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
+        filter.access.readable = caller.scopes(of: "read")
+        filter.access.user = confinedUser
+        filter.access.internalTypes = settings.features.all.flatMap(\.internalTypes)
+        filter.access.seesAll = has(.view)
+        filter.access.hidden = hidden.map { $0 == "all" ? "*" : $0 }
+        return filter
     }
 
     /// Requires a grant of this kind for the subsystem or for one of its types, before the type of a job is known.

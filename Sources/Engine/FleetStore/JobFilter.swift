@@ -1,0 +1,114 @@
+import FleetModel
+import FoundationEssentials
+import PostgresClient
+
+/// Which jobs a search or a bulk action is about. A job must meet every condition. An empty text means "any".
+package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible {
+    /// The start of the key, and the start of the subject.
+    package var key, subject: String
+    /// Whether ``subject`` is the whole subject.
+    package var isExact: Bool
+    /// A type or a subsystem; the whole name of a run; one of ``states``; the fingerprint of a cause in gaia.discarded_job.
+    package var type, run, state, cause: String
+    /// The job was created at or after `from`, and before `until`. In microseconds since 1970.
+    package var from, until: Int64?
+    package var access = JobAccess()
+
+    /// What a scheduled job can wait for besides its time: other jobs, or a step.
+    package static let waits = ["waiting", "blocked", "sleeping", "awaiting-signal", "awaiting-call"]
+    package static let states = JobState.allCases.map(\.rawValue) + waits
+    /// The names of ``fields``, as in a form, a query and a command's options.
+    package static let fieldNames = ["key", "subject", "exact", "type", "run", "state", "cause", "from", "until"]
+
+    package init(
+        key: String = "", subject: String = "", isExact: Bool = false, type: String = "", run: String = "",
+        state: String = "", cause: String = "", from: Int64? = nil, until: Int64? = nil
+    ) {
+        (self.key, self.subject, self.isExact, self.type, self.run) = (key, subject, isExact, type, run)
+        (self.state, self.cause, self.from, self.until) = (state, cause, from, until)
+    }
+
+    /// Reads the fields with ``fieldNames``, and ignores others.
+    package init(fields: [String: String]) throws(InvalidJobFilter) {
+        func text(_ name: String) -> String { fields[name] ?? "" }
+        for name in Self.fieldNames where text(name).utf8.contains(0) || text(name).utf8.count > 1_000 {
+            throw InvalidJobFilter("'\(name)' must have at most 1000 bytes, and no NUL character")
+        }
+        guard text("state").isEmpty || Self.states.contains(text("state")) else {
+            throw InvalidJobFilter("the state must be one of \(Self.states.joined(separator: ", "))")
+        }
+        guard let isExact = text("exact").isEmpty ? false : Bool(text("exact")) else {
+            throw InvalidJobFilter("'exact' must be true or false")
+        }
+        if isExact, text("subject").isEmpty { throw InvalidJobFilter("'exact' needs a subject") }
+        let (from, until) = (try Self.time(text("from"), "from"), try Self.time(text("until"), "until"))
+        if let from, let until, from >= until { throw InvalidJobFilter("'from' must be earlier than 'until'") }
+        self.init(
+            key: text("key"), subject: text("subject"), isExact: isExact, type: text("type"), run: text("run"),
+            state: text("state"), cause: text("cause"), from: from, until: until)
+    }
+
+    /// The conditions that are set, without ``access``.
+    package var fields: [String: String] {
+        [
+            "key": key, "subject": subject, "exact": isExact ? "true" : "", "type": type, "run": run, "state": state,
+            "cause": cause, "from": from.map(Self.text) ?? "", "until": until.map(Self.text) ?? "",
+        ].filter { !$0.value.isEmpty }
+    }
+
+    /// Such as `discarded jobs of mail.send.v1 whose subject starts with 'acme'`.
+    package var description: String {
+        if fields.isEmpty { return "all jobs" }
+        var names: [String] = []
+        if !subject.isEmpty { names.append("whose subject \(isExact ? "is" : "starts with") '\(subject)'") }
+        if !key.isEmpty { names.append("whose key starts with '\(key)'") }
+        let times = [from.map { "from \(Self.text($0))" }, until.map { "before \(Self.text($0))" }].compactMap(\.self)
+        let parts = [
+            state, "jobs", type.isEmpty ? "" : "of \(type)", run.isEmpty ? "" : "in the run '\(run)'",
+            cause.isEmpty ? "" : "with the cause \(cause)", names.joined(separator: " and "),
+        ]
+        return parts.filter { !$0.isEmpty }.joined(separator: " ")
+            + (times.isEmpty ? "" : ", created " + times.joined(separator: " and "))
+    }
+
+    private static func text(_ microseconds: Int64) -> String {
+        let text = PostgresTimestamp(microsecondsSinceUnixEpoch: microseconds).iso8601
+        return microseconds % 1_000_000 == 0 ? text.dropLast(8) + "Z" : text
+    }
+
+    /// An age such as `2h`, or a time. A time can lack its zone, which is then UTC, its seconds, or all but its date.
+    private static func time(_ text: String, _ name: String) throws(InvalidJobFilter) -> Int64? {
+        if text.isEmpty { return nil }
+        let units: [Character?: Int64] = ["s": 1, "m": 60, "h": 3_600, "d": 86_400]
+        if let unit = units[text.last], let count = UInt32(text.dropLast()) {
+            return max(0, WallClock.milliseconds / 1_000 - Int64(count) * unit) * 1_000_000
+        }
+        let time = String(text.map { $0 == " " ? "T" : $0 })
+        for rest in ["", "Z", ":00Z", "T00:00:00Z"] {
+            guard let seconds = RFC3339.date(time + rest)?.timeIntervalSince1970 else { continue }
+            return min(max(0, Int64((seconds * 1e6).rounded())), RunCursor.microsecondsMax)
+        }
+        throw InvalidJobFilter("'\(name)' must be a time such as 2026-01-31T08:00:00Z, or an age such as 30m, 2h or 7d")
+    }
+}
+
+/// What the caller of a search can see. The default is everything. The lists have types, subsystems, or `*` for all.
+package struct JobAccess: Codable, Sendable, Equatable {
+    /// The caller can read these jobs, and sees their subjects.
+    package var readable = ["*"]
+    /// If set, ``readable`` holds only for jobs with this subject, and not for ``internalTypes``.
+    package var user: String?
+    package var internalTypes: [String] = []
+    /// Whether the caller also sees the other jobs.
+    package var seesAll = true
+    /// Of the other jobs, these show no subject, and a search by subject does not find them.
+    package var hidden: [String] = []
+
+    package init() {}
+}
+
+package struct InvalidJobFilter: Error, CustomStringConvertible {
+    package let description: String
+
+    init(_ description: String) { self.description = description }
+}
