@@ -6,7 +6,7 @@ struct Chart {
     /// The style sheet has a class for each. They differ in pattern or weight, not only in colour.
     enum Style: String {
         case bars, badBars = "bars bad", warningBars = "bars warning"
-        case line, thinLine = "line thin", previous = "line previous"
+        case line, thinLine = "line thin", warningLine = "line thin warning", previous = "line previous"
 
         var isBars: Bool { rawValue.hasPrefix("bars") }
     }
@@ -35,23 +35,17 @@ struct Chart {
     let axis: [Label]
     let format: (Double) -> String
     var marks: [Label] = []
-    var isLow = false
 
     var html: HTML {
         let top = self.top
         let legend: HTML =
             "\(for: series, { "<span class='legend \($0.style.rawValue)'>\($0.name)</span>" })"
-        let grid: HTML = """
-            \(for: [0.0, 50, 100], { y in
-                """
-                <line x2='100%' y1='\(Int(y))%' y2='\(Int(y))%'/>\
-                <text class='value' x='-8' y='\(Int(y))%'>\(y == 100 ? "0" : format(top * (1 - y / 100)))</text>
-                """
-            })
-            """
+        let grid: [HTML] = [(0, format(top)), (50, format(top / 2)), (100, "0")].map { y, text in
+            "<line x2='100%' y1='\(y)%' y2='\(y)%'/><text class='value' x='-8' y='\(y)%'>\(text)</text>"
+        }
         return """
-            <figure class='chart\(if: isLow, " low")'><figcaption><b>\(title)</b>\(legend)</figcaption>\
-            <svg role='img' aria-label='\(title). \(summary)'>\(grid)\
+            <figure class='chart'><figcaption><b>\(title)</b>\(legend)</figcaption>\
+            <svg role='img' aria-label='\(title). \(summary)'>\(for: grid, { $0 })\
             <g class='axis'>\(for: axis, { "<text x='\(Self.percent($0.place))' y='100%' dy='17'>\($0.text)</text>" })</g>\
             <svg viewBox='0 0 \(String(10 * columns.count)) 1000' preserveAspectRatio='none'>\(shapes(top))\(tooltips)</svg>\
             \(markers)</svg></figure>
@@ -112,7 +106,7 @@ struct Chart {
         }
         let name: HTML? = marks.last.map {
             let anchor = $0.place > 0.75 ? "end" : $0.place < 0.25 ? "start" : "middle"
-            return "<text x='\(Self.percent($0.place))' y='-8' text-anchor='\(anchor)'>\($0.text)</text>"
+            return "<text x='\(Self.percent($0.place))' y='-8' class='\(anchor)'>\($0.text)</text>"
         }
         return "<g class='marks'>\(for: lines, { $0 })\(name ?? "")</g>"
     }

@@ -80,6 +80,7 @@ final class Dashboard: Sendable {
                 "/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
             PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
             PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
+            PageRoute("/type", needs: .grant(.view), page: { try await self.pages($0).historyPage() }),
             PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),
             PageRoute(
                 "/schedules", menu: "Schedules", needs: .grant(.view),

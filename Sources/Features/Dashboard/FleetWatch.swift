@@ -1,6 +1,7 @@
 import FleetDoctor
 import FleetModel
 import FleetStatus
+import FleetStore
 import Logging
 import Synchronization
 
@@ -9,6 +10,7 @@ final class FleetWatch: Sendable {
     struct State: Sendable {
         var snapshot: FleetSnapshot
         var history = History()
+        var lastHour = LastAnswer<LastHour>()
         var doctor = LastAnswer<DoctorReport>()
         /// Since when each queue has had messages but no consumer. The broker does not tell the age of a message.
         var unservedSince: [String: Double] = [:]
@@ -20,8 +22,9 @@ final class FleetWatch: Sendable {
 
     static let interval: Duration = .seconds(1)
     private static let doctorInterval: Duration = .seconds(60)
+    private static let historyInterval: Duration = .seconds(3)
     /// How long the first visitor waits for data.
-    private static let firstWait: Duration = .milliseconds(100)
+    private static let firstWait: Duration = .milliseconds(200)
 
     private let servers: DoctorConfiguration
     private let state: Mutex<State>
@@ -56,6 +59,8 @@ final class FleetWatch: Sendable {
                         $0.snapshot.ledger.note(answer, at: self.now)
                         if case .success(let content) = answer { $0.history.add(content, at: self.now) }
                     }
+                } then: {
+                    await self.readLastHour($0)
                 }
             }
             group.addTask { await broker.run { self.note($0) } }
@@ -70,6 +75,16 @@ final class FleetWatch: Sendable {
                 let isUnserved = queue.consumers == 0 && queue.ready != 0
                 state.unservedSince[queue.name] = isUnserved ? state.unservedSince[queue.name] ?? now : nil
             }
+        }
+    }
+
+    private func readLastHour(_ store: FleetStore) async {
+        if let age = state.withLock({ $0.lastHour.age(at: now) }), .seconds(age) < Self.historyInterval { return }
+        do {
+            let hour = try await LastHour(reading: store)
+            update { $0.lastHour.saw(hour, at: now) }
+        } catch {
+            update { $0.lastHour.failed("\(error)") }
         }
     }
 
@@ -88,7 +103,7 @@ final class FleetWatch: Sendable {
     private func update(_ change: (inout State) -> Void) {
         let isComplete = state.withLock { state in
             change(&state)
-            return state.snapshot.ledger.seenAt != nil && state.snapshot.broker.seenAt != nil
+            return state.lastHour.seenAt != nil && state.snapshot.broker.seenAt != nil
         }
         if isComplete { hasData.notify() }
     }

@@ -49,8 +49,6 @@ package struct History: Sendable {
     private var lastNow: Double?
     /// Finished jobs per second in the whole fleet, the latest last.
     package private(set) var curve: [Double] = []
-    /// The same for jobs that failed for good.
-    package private(set) var failedCurve: [Double] = []
 
     package init() {}
 
@@ -69,11 +67,7 @@ package struct History: Sendable {
         tracks = kept
         if let read = present.first?.now { lastNow = read }
         let known = rates.values.compactMap(\.ended)
-        if !known.isEmpty {
-            let failed = rates.values.compactMap(\.failed).reduce(0, +)
-            curve = Array((curve + [known.reduce(0, +)]).suffix(Self.curveMax))
-            failedCurve = Array((failedCurve + [failed]).suffix(Self.curveMax))
-        }
+        if !known.isEmpty { curve = Array((curve + [known.reduce(0, +)]).suffix(Self.curveMax)) }
         failures.append((now, snapshot.overview.discardedJobs))
         while failures.count > 1, failures[1].at <= now - Self.failureWindow { failures.removeFirst() }
     }

@@ -16,9 +16,13 @@ package struct LedgerWatch: Sendable {
     /// The timeout of one poll.
     static let timeout: Duration = .seconds(5)
 
-    package func run(_ tell: @escaping @Sendable (Result<LedgerSnapshot, WatchFault>) -> Void) async {
+    /// - Parameter then: can read more on the same connection, after each poll that succeeded.
+    package func run(
+        _ tell: @escaping @Sendable (Result<LedgerSnapshot, WatchFault>) -> Void,
+        then: @escaping @Sendable (FleetStore) async -> Void = { _ in }
+    ) async {
         while !Task.isCancelled {
-            do { try await watch(tell) } catch {
+            do { try await watch(tell, then) } catch {
                 if Task.isCancelled { return }
                 tell(.failure(WatchFault(error)))
             }
@@ -27,7 +31,10 @@ package struct LedgerWatch: Sendable {
     }
 
     /// Returns only if retrying cannot help, for example after a wrong password.
-    private func watch(_ tell: @escaping @Sendable (Result<LedgerSnapshot, WatchFault>) -> Void) async throws {
+    private func watch(
+        _ tell: @escaping @Sendable (Result<LedgerSnapshot, WatchFault>) -> Void,
+        _ then: @escaping @Sendable (FleetStore) async -> Void
+    ) async throws {
         var database = database
         database.poolSize = 1
         database.acceptsReadOnlyPrimary = true
@@ -46,7 +53,10 @@ package struct LedgerWatch: Sendable {
                 let store = FleetStore(pool: pool)
                 while !Task.isCancelled {
                     let startedAt = ContinuousClock.now
-                    do { tell(.success(try await read(store))) } catch {
+                    do {
+                        tell(.success(try await read(store)))
+                        await then(store)
+                    } catch {
                         if Task.isCancelled { return }
                         tell(.failure(WatchFault(error)))
                     }

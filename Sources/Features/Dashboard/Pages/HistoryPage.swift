@@ -32,7 +32,8 @@ extension DashboardPages {
             let link = address("/type", ["name": name, "period": $0.rawValue])
             return "<a href='\(link)'\(if: $0 == period, " aria-current='true'")>\($0.words.tab)</a>"
         }
-        func jobs(_ state: String) -> String { address("/jobs", ["type": name, "state": state]) }
+        func jobs(_ state: String) -> String { 
+            address("/jobs", ["type": name, "state": state]) }
         let outcomes: HTML = """
             <dl class='figures'>\(view.figure("Succeeded", \.succeeded, link: jobs("succeeded")))\
             \(view.figure("Discarded", \.discarded, link: jobs("discarded")))\(view.figure("Retries", \.retried))\

@@ -98,7 +98,7 @@ extension DashboardPages {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
         let facts: [(name: String, value: HTML?)] = [
-            ("Type", search("type", record.type)), ("Subject", personal(search("subject", record.subject))),
+            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(search("subject", record.subject))),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)),
             ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),

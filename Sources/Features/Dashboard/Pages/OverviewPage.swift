@@ -26,8 +26,8 @@ extension DashboardPages {
             content: """
                 <header><h1>Overview</h1><div>\(if: problems.isEmpty, health)\(leader)</div></header>
                 <div id='alarms'>\(alarms(problems))</div>
-                <section aria-label='Throughput'>\(figures(frame))\(chart(state.history))</section>
-                \(HTML.section("Queues", queues(frame, state)))
+                \(lastHour(state))
+                \(HTML.section("Queues", "\(figures(frame))\(queues(frame, state))"))
                 <div class='columns'>\(workers)\(events)</div>\(checks(state))
                 """)
     }
@@ -46,41 +46,20 @@ extension DashboardPages {
     }
 
     private func figures(_ frame: FleetFrame) -> HTML {
-        let failed = frame.subsystems.compactMap { $0.rates?.failed }.reduce(0, +)
         let running = frame.workers.filter { !$0.isGone && !$0.record.isRelay }.reduce(0) { $0 + $1.record.busy }
         let waiting = frame.subsystems.compactMap(\.ready).reduce(0, +)
         let figures: [(title: HTML, value: String?)] = [
-            ("<span class='legend'>Processed/s</span>", Format.rate(frame.ended)),
-            ("<span class='legend failed'>Failed/s</span>", frame.ended == nil ? nil : Format.rate(failed)),
+            ("Processed/s", Format.rate(frame.ended)),
             ("<a href='/jobs?state=running'>Running</a>", frame.overview == nil ? nil : Format.count(running)),
             ("Waiting", frame.brokerAge == nil ? nil : Format.count(waiting)),
             (
                 "<a href='/jobs?state=scheduled'>Scheduled</a>, <a href='/jobs?state=retrying'>retrying</a>",
                 frame.overview.map { Format.capped($0.scheduledJobs) }
             ),
-            ("<a href='/failures'>Failed jobs</a>", frame.overview.map { Format.capped($0.discardedJobs) }),
+            ("<a href='/failures'>Discarded, of any age</a>", frame.overview.map { Format.capped($0.discardedJobs) }),
         ]
         return
             "<dl class='figures'>\(for: figures, { "<div><dt>\($0.title)</dt><dd>\($0.value ?? Format.unknown)</dd></div>" })</dl>"
-    }
-
-    /// One unit of x is one poll, and 0 is now.
-    private func chart(_ history: History) -> HTML {
-        let peak = history.curve.max() ?? 0
-        let width = max(30, history.curve.count - 1)
-        func points(_ curve: [Double]) -> String {
-            curve.enumerated().map { index, rate -> String in
-                let height: Double = 94 * rate / max(1, peak)
-                return "\(index + 1 - curve.count),\(Format.tenths(max(0, 99 - height)))"
-            }.joined(separator: " ")
-        }
-        let line = points(history.curve)
-        return """
-            <figure><svg viewBox='-\(width) 0 \(width) 100' preserveAspectRatio='none' role='img' aria-label='Jobs per second'>\
-            <polygon points='\(min(0, 1 - history.curve.count)),100 \(line) 0,100'/><polyline points='\(line)'/>\
-            \(if: history.failedCurve.contains { $0 > 0 }, "<polyline class='failed' points='\(points(history.failedCurve))'/>")</svg>\
-            <figcaption><span>\(width) s ago</span><span>peak \(Format.rate(peak))/s</span><span>now</span></figcaption></figure>
-            """
     }
 
     private func queues(_ frame: FleetFrame, _ state: FleetWatch.State) -> HTML {
@@ -90,18 +69,17 @@ extension DashboardPages {
         }
         return .table(
             [
-                "Subsystem", "#Waiting", "#Oldest", "#In workers", "#Consumers", "#Processed/s", "#Failed/s",
-                "#Run p95", "",
+                "Subsystem", "#Waiting", "#Oldest", "#In workers", "#Consumers", "#Processed/s", "#Run p95", "",
             ], used,
             empty: "No queue with jobs or consumers is known.", bytesMax: 25_000
         ) { row in
             let badge: HTML =
                 row.isPaused ? .badge("paused", .note) : row.consumers == 0 ? .badge("no worker", .bad) : ""
             return [
-                "<a href='\(address("/jobs", ["type": row.name]))'>\(row.name)</a> \(badge)",
+                "\(HTML.link(toType: row.name, over: .hour)) \(badge)",
                 "\(Format.count(row.ready))",
                 "\(oldest(row, frame, state))", "\(Format.count(row.unacknowledged))", "\(Format.count(row.consumers))",
-                "\(Format.rate(row.rates?.ended))", "\(Format.rate(row.rates?.failed))",
+                "\(Format.rate(row.rates?.ended))",
                 "\(Format.latency(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
             ]
         }

@@ -12,7 +12,7 @@ extension DashboardPages {
         let takers = try await dashboard.setup.status.takers(store)
         let paused = Set(pauses.map(\.scope))
         func name(_ name: String) -> HTML {
-            "<a href='\(address("/jobs", ["type": name]))'>\(name)</a> \(if: paused.contains(name), .badge("paused", .note))"
+            "\(HTML.link(toType: name)) \(if: paused.contains(name), .badge("paused", .note))"
         }
         let pauseTable = HTML.table(
             ["Paused", "Reason", "#Since", ""], pauses, empty: "Nothing is paused.", bytesMax: 10_000
@@ -27,18 +27,34 @@ extension DashboardPages {
         ) {
             [name($0), "\(takers[$0] ?? "Swift workers")", pauseButton($0, paused)]
         }
+        let (day, dayBefore) = try await (
+            store.historyTotals(over: .day), store.historyTotals(over: .day, previous: true)
+        )
+        let records = Dictionary(types.map { ($0.type.name, $0) }) { $1 }
+        let sums = Dictionary(day.types.map { ($0.type, $0) }) { $1 }
+        let earlier = Dictionary(dayBefore.types.map { ($0.type, $0) }) { $1 }
         let typeTable = HTML.table(
-            ["Type", "#Attempts", "#Time limit", ""], types.filter { matches($0.type.name) },
-            empty: "No types found.", bytesMax: 42_000
-        ) { record in
-            let enqueue: HTML =
-                "<a class='button' href='\(address("/enqueue", ["type": record.type.name]))'>Enqueue</a>"
+            ["Type", "#Succeeded", "#Discarded", "#Mean wait", "#Mean run", ""],
+            Set(records.keys).union(sums.keys).filter(matches).sorted(), empty: "No types found.", bytesMax: 42_000
+        ) { type in
+            let enqueue: HTML = "<a class='button' href='\(address("/enqueue", ["type": type]))'>Enqueue</a>"
+            let about: HTML? = records[type].map {
+                """
+                <small>\($0.summary, max: 240)</small>\
+                <small>Attempts: \($0.attemptsMax) · Time limit: \(Format.span($0.timeout / .seconds(1)))</small>
+                """
+            }
             return [
-                "\(name(record.type.name))<small>\(record.summary, max: 240)</small>", "\(record.attemptsMax)",
-                "\(Format.span(record.timeout / .seconds(1)))",
-                "\(if: isOperator, enqueue)\(pauseButton(record.type.name, paused))",
+                "\(name(type))\(about ?? "")", "\(sums[type]?.outcomes.succeeded ?? 0)",
+                "\(sums[type]?.outcomes.discarded ?? 0)", "\(HistoryView.time(sums[type]?.meanWait))",
+                "\(HistoryView.time(sums[type]?.meanRun))\(Self.change(sums[type], earlier[type]))",
+                "\(if: isOperator, enqueue)\(pauseButton(type, paused))",
             ]
         }
+        let hint: HTML = """
+            <p class='hint'>The numbers are of the last 24 hours, compared with the day before. A type appears here when a worker \
+            has reported it, or one of its jobs has ended.</p>\(if: !day.isComplete, Self.historyGap)
+            """
         let other: HTML = """
             <form action='/enqueue'><input name='type' aria-label='Another type' placeholder='Another type' required><button>Open form</button></form>
             """
@@ -48,8 +64,15 @@ extension DashboardPages {
             title: "Types", menu: "/types", refresh: 5,
             content: """
                 \(headingWithFilter("Types and subsystems"))\(HTML.section("Pauses", aside: pauseAll, pauseTable))
-                \(HTML.section("Types", aside: isOperator ? other : "", "\(typeTable)<p class='hint'>A type appears here when a worker has reported it.</p>"))\(HTML.section("Subsystems", subsystemTable))
+                \(HTML.section("Types", aside: isOperator ? other : "", "\(typeTable)\(hint)"))\(HTML.section("Subsystems", subsystemTable))
                 """)
+    }
+
+    private static func change(_ now: HistoryTotals.OfType?, _ before: HistoryTotals.OfType?) -> HTML {
+        guard let now, let before, min(now.outcomes.ended, before.outcomes.ended) >= DurationChange.countMin,
+            let change = DurationChange(now.meanRun, before.meanRun), !change.isSmall
+        else { return "" }
+        return "<small>\(HTML.badge(change.text, change.tone))</small>"
     }
 
     // MARK: Pauses
