@@ -5,8 +5,13 @@ import FleetStatus
 struct Chart {
     /// The style sheet has a class for each. They differ in pattern or weight, not only in colour.
     enum Style: String {
-        case bars, badBars = "bars bad", warningBars = "bars warning"
-        case line, thinLine = "line thin", warningLine = "line thin warning", previous = "line previous"
+        case bars
+        case badBars = "bars bad"
+        case warningBars = "bars warning"
+        case line
+        case thinLine = "line thin"
+        case warningLine = "line thin warning"
+        case previous = "line previous"
 
         var isBars: Bool { rawValue.hasPrefix("bars") }
     }
@@ -93,7 +98,8 @@ struct Chart {
                 series.values[index].flatMap { $0 > 0 ? "\n\(series.name): \(format($0))" : nil }
             }
             if lines.isEmpty { return "" }
-            return "<rect x='\(String(10 * index))' width='10' height='1000'><title>\(columns[index] + lines.joined())</title></rect>"
+            return
+                "<rect x='\(String(10 * index))' width='10' height='1000'><title>\(columns[index] + lines.joined())</title></rect>"
         }
         return "<g>\(for: areas, { $0 })</g>"
     }

@@ -161,7 +161,8 @@ struct HistoryView {
     }
 
     /// Shows shares, so that periods with different numbers of jobs can be compared.
-    private func histogram(_ now: LatencyCounts, _ earlier: LatencyCounts, _ things: String, _ summary: String) -> Chart {
+    private func histogram(_ now: LatencyCounts, _ earlier: LatencyCounts, _ things: String, _ summary: String) -> Chart
+    {
         var both = now
         both.add(earlier)
         let used = both.buckets
@@ -176,7 +177,8 @@ struct HistoryView {
                 return 100 * Double(inside.reduce(0) { $0 + $1.count }) / all
             }
         }
-        let bounds = ranges.map { Self.time($0.lower) } + [used[used.count - 1].upper].map { $0.isFinite ? Self.time($0) : "∞" }
+        let bounds =
+            ranges.map { Self.time($0.lower) } + [used[used.count - 1].upper].map { $0.isFinite ? Self.time($0) : "∞" }
         let ticks = Set((0...3).map { $0 * ranges.count / 3 }).sorted()
         return Chart(
             title: "Share of \(things)", summary: summary,
@@ -191,7 +193,8 @@ struct HistoryView {
 
     func figure(_ title: String, _ value: String, before: String?, link: String? = nil) -> HTML {
         let name: HTML = link.map { "<a href='\($0)'>\(title)</a>" } ?? "\(title)"
-        return "<div><dt>\(name)</dt><dd>\(value)\(with: before, { "<small>\($0) \(period.words.before)</small>" })</dd></div>"
+        return
+            "<div><dt>\(name)</dt><dd>\(value)\(with: before, { "<small>\($0) \(period.words.before)</small>" })</dd></div>"
     }
 
     func figure(_ title: String, _ path: KeyPath<OutcomeCounts, Int>, link: String? = nil) -> HTML {
@@ -209,7 +212,8 @@ struct HistoryView {
             let sum = Self.sum(history.points[start..<start + size])
             return [
                 "\(name(of: history.points[start]))", "\(sum.outcomes.succeeded)", "\(sum.outcomes.discarded)",
-                "\(sum.outcomes.retried)", "\(Self.time(sum.run.quantile(0.5)))", "\(Self.time(sum.run.quantile(0.95)))",
+                "\(sum.outcomes.retried)", "\(Self.time(sum.run.quantile(0.5)))",
+                "\(Self.time(sum.run.quantile(0.95)))",
                 "\(Self.time(sum.wait.quantile(0.5)))",
             ]
         }
@@ -248,7 +252,8 @@ struct HistoryView {
     }
 
     private func comparison(_ time: HTML, _ now: LatencyCounts, _ other: String, _ earlier: LatencyCounts) -> HTML? {
-        guard min(now.total, earlier.total) >= DurationChange.countMin, let change = DurationChange(now.mean, earlier.mean)
+        guard min(now.total, earlier.total) >= DurationChange.countMin,
+            let change = DurationChange(now.mean, earlier.mean)
         else { return nil }
         return .notice(
             change.tone,

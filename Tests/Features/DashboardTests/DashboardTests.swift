@@ -120,7 +120,7 @@ struct DashboardTests {
             count += 1
             try await run(fleet, "unsure", ["<img>\(count)"])
             return try await visitor.value(
-                "$('#events').textContent.includes('<img>') && parseFloat($('dd').textContent) > 0") == "true"
+                "$('#events').textContent.includes('<img>') && parseFloat($('[aria-label=Queues] dd').textContent) > 0") == "true"
         }
         try await visitor.sees("gaia", in: "[aria-label=Queues]")
         try await visitor.act("Pause", asks: false, "Paused gaia")
@@ -296,6 +296,7 @@ struct DashboardTests {
                     try await Visitor.use(url) { visitor in
                         try await visitor.sees("worker-1")
                         try await visitor.sees("Live", in: "#connection")
+                        try await visitor.sees("Jobs per minute")
                         try await links[0].close()
                         try await visitor.sees("The broker does not answer")
                         try await eventually("failures") {
@@ -304,6 +305,8 @@ struct DashboardTests {
                         #expect(try await viewer.get("/messages").status == 503)
                         try await links[1].close()
                         try await visitor.sees("The database does not answer")
+                        try await visitor.sees("Jobs per minute")
+                        try await visitor.sees("Newer counts could not be read")
                         try await visitor.sees("Stale", in: "#connection")
                         try await eventually("the overview") { try await viewer.get("/").text.contains("worker-1") }
                         try process.signal(SIGKILL)

@@ -12,11 +12,13 @@ extension HTML {
 
 /// The history of a type, of a subsystem or, without a name, of the fleet. It has only counts and times, so no type is hidden.
 extension DashboardPages {
-    static let historyGap: HTML = .notice(.warning, "The latest counts are incomplete: no dispatcher has added them up yet.")
+    static let historyGap: HTML = .notice(
+        .warning, "The latest counts are incomplete: no dispatcher has added them up yet.")
 
     func historyPage() async throws -> WebPage {
         guard let period = self["period"].isEmpty ? .day : HistoryPeriod(rawValue: self["period"]) else {
-            throw PageError("'period' must be one of \(HistoryPeriod.allCases.map(\.rawValue).joined(separator: ", ")).")
+            throw PageError(
+                "'period' must be one of \(HistoryPeriod.allCases.map(\.rawValue).joined(separator: ", ")).")
         }
         let name = self["name"]
         let isType = !name.isEmpty && !JobType.isSubsystem(name)
@@ -26,14 +28,16 @@ extension DashboardPages {
             try await !store.knownTypes().subsystems.contains(String(name.prefix { $0 != "." })),
             try await store.history(of: name, over: .quarter).total == HistoryCounts()
         {
-            throw PageError("No worker has served '\(name)', and it has no history. Choose a name under Types.", status: 404)
+            throw PageError(
+                "No worker has served '\(name)', and it has no history. Choose a name under Types.", status: 404)
         }
         let tabs: [HTML] = HistoryPeriod.allCases.map {
             let link = address("/type", ["name": name, "period": $0.rawValue])
             return "<a href='\(link)'\(if: $0 == period, " aria-current='true'")>\($0.words.tab)</a>"
         }
-        func jobs(_ state: String) -> String { 
-            address("/jobs", ["type": name, "state": state]) }
+        func jobs(_ state: String) -> String {
+            address("/jobs", ["type": name, "state": state])
+        }
         let outcomes: HTML = """
             <dl class='figures'>\(view.figure("Succeeded", \.succeeded, link: jobs("succeeded")))\
             \(view.figure("Discarded", \.discarded, link: jobs("discarded")))\(view.figure("Retries", \.retried))\

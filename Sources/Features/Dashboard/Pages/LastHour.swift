@@ -30,7 +30,10 @@ extension DashboardPages {
         let view = HistoryView(hour.history)
         let outcomes = view.total.outcomes
         let stale: HTML? = fault.map {
-            .notice(.warning, "This is the hour until \(HTML.time(hour.history.now.iso8601)). Newer counts could not be read: \($0, max: 300)")
+            .notice(
+                .warning,
+                "This is the hour until \(HTML.time(hour.history.now.iso8601)). Newer counts could not be read: \($0, max: 300)"
+            )
         }
         let figures: HTML = """
             \(view.figure("Succeeded", \.succeeded))\(view.figure("Discarded", \.discarded, link: "/failures"))\
