@@ -16,7 +16,8 @@ struct HistoryPageTests {
     }
 
     private func run(_ fleet: TestFleet, _ counts: [String: Int]) async throws {
-        let jobs = try counts.flatMap { text, count in try (1...count).map { try Job(Work(text), key: "\(text)-\($0)") } }
+        let jobs = try counts.flatMap { text, count in try (1...count).map { try Job(Work(text), key: "\(text)-\($0)") }
+        }
         try await fleet.enqueue(jobs)
         for job in jobs { _ = try await fleet.mailbox.result(of: job.key) }
     }
@@ -99,10 +100,12 @@ struct HistoryPageTests {
                 try await visitor.sees("Release <b>2.4", in: ".marks")
                 #expect(try await visitor.value(figures("Outcomes")) == "100 0 0 0 0")
                 #expect(try await visitor.value(figures("Wait")).hasPrefix("40 ms"))
-                #expect(try await visitor.value("document.querySelectorAll('.chart [role=img][aria-label]').length") == "6")
+                #expect(
+                    try await visitor.value("document.querySelectorAll('.chart [role=img][aria-label]').length") == "6")
 
                 try await visitor.open("/type?name=test.steady.v1", showing: "about the same")
-                try await visitor.open("/type?name=\(Self.type)&period=hour", showing: "No comparison with the hour before")
+                try await visitor.open(
+                    "/type?name=\(Self.type)&period=hour", showing: "No comparison with the hour before")
                 try await visitor.open("/type?name=test&period=week", showing: "test.steady.v1")
                 #expect(try await visitor.value(figures("Outcomes")) == "200 0 0 0 0")
             }
@@ -115,7 +118,8 @@ struct HistoryPageTests {
             try await web.fleet.store.fillHistory(types: [Self.type, "test.other.v1"])
             try await Visitor.use(web.url) { visitor in
                 for period in HistoryPeriod.allCases {
-                    try await visitor.open("/type?name=\(Self.type)&period=\(period.rawValue)", showing: "about the same")
+                    try await visitor.open(
+                        "/type?name=\(Self.type)&period=\(period.rawValue)", showing: "about the same")
                     try await visitor.open("/type?period=\(period.rawValue)", showing: "test.other.v1")
                 }
                 try await visitor.open("/", showing: "test.other.v1")
