@@ -47,12 +47,17 @@ final class Dashboard: Sendable {
         action("resume") { $0.resume() }
         action("pause schedule") { $0.pauseSchedule(true) }
         action("resume schedule") { $0.pauseSchedule(false) }
+        action("add schedule") { try await $0.addSchedule() }
         action("run schedule") { $0.runSchedule() }
         action("remove schedule") { $0.removeSchedule() }
         action("set limit") { try $0.setLimit() }
         action("open limit") { $0.openLimit() }
         action("remove limit") { $0.removeLimit() }
         action("release lock") { $0.releaseLock() }
+        action("add token") { try await $0.addToken() }
+        action("rotate token") { try await $0.rotateToken() }
+        action("remove token") { try await $0.removeToken() }
+        action("revoke JWTs") { try $0.revokeUser() }
         part.remedyLinks = [
             ("gaia dead", "<a href='/failures'>Show failures</a>"), ("gaia resume", "<a href='/types'>Show pauses</a>"),
             ("gaia backlog", "<a href='/backlog'>Show backlog</a>"),
@@ -89,6 +94,7 @@ final class Dashboard: Sendable {
             PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
             PageRoute(
                 "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
+            PageRoute("/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
         ]
     }

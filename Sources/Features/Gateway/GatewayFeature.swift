@@ -39,8 +39,10 @@ package struct GatewayFeature: Feature {
         return GatewayAPI(context, registry)
     }
 
-    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
-        PagePart(routes: [ServicesPage.route])
+    package func pages(_: PageSetup, settings: FleetConfiguration) -> PagePart? {
+        var part = RoutesPage.part(settings.features)
+        part.routes.insert(ServicesPage.route, at: 0)
+        return part
     }
 
     package var commands: [any ParsableCommand.Type] {

@@ -14,16 +14,16 @@ struct LessonCommand: AsyncParsableCommand {
     private static let pageSize = 100
 
     private static func find(_ name: String, _ store: FleetStore) async throws -> LessonRecord {
-        if let lesson = try await store.lessons(named: name).first { return lesson }
+        if let lesson = try await store.lessons(named: [name]).first { return lesson }
         throw ProcessFailure(.notFound, "there is no lesson '\(name)'; to see all: gaia lesson list")
     }
 
     private static func table(_ lessons: [LessonRecord]) -> PrintableText {
         Terminal.table(
-            ["lesson", "state", "done", "running", "waiting", "stuck", "failed", "cancelled", "title"],
+            ["lesson", "state", "done", "running", "waiting", "stuck", "discarded", "cancelled", "title"],
             lessons.map { lesson in
                 let counts = [
-                    lesson.done, lesson.running, lesson.waiting, lesson.stuck, lesson.failed, lesson.cancelled,
+                    lesson.done, lesson.running, lesson.waiting, lesson.stuck, lesson.discarded, lesson.cancelled,
                 ]
                 return [lesson.name, lesson.closed ? "closed" : "open"] + counts.map(Terminal.grouped) + [lesson.title]
             })
@@ -149,15 +149,11 @@ struct LessonCommand: AsyncParsableCommand {
 
         private func cancelTasks(_ store: FleetStore) async throws -> Int {
             defer { Progress.shared.clear() }
-            var count = 0
-            while case let tasks = try await store.tasks(ofLesson: name, atMost: 10_000, onlyCancellable: true),
-                !tasks.isEmpty
-            {
-                for task in tasks {
-                    let identity = JobIdentity(subsystem: SessionTask.type.subsystem, key: task.key)
-                    if try await store.cancel(identity, reason: "its lesson was closed") != .finished { count += 1 }
-                    if count % pageSize == 0 { Progress.shared.show("\(count) tasks cancelled …") }
-                }
+            var (count, hasMore) = (0, true)
+            while hasMore {
+                let batch = try await store.cancelTasks(ofLesson: name, atMost: 1_000)
+                (count, hasMore) = (count + batch.count, batch.hasMore)
+                Progress.shared.show("\(count) tasks cancelled …")
             }
             return count
         }

@@ -1,3 +1,4 @@
+import FleetModel
 import FleetStore
 import PostgresClient
 
@@ -7,16 +8,20 @@ package struct LessonRecord: Sendable, Encodable {
     /// Whether it refuses new tasks.
     package let closed: Bool
     /// A task is stuck if it cannot go on without a person.
-    package let done, running, waiting, stuck, failed, cancelled: Int
+    package let done, running, waiting, stuck, discarded, cancelled: Int
+
+    var tasks: Int { done + running + waiting + stuck + discarded + cancelled }
 }
 
 /// A task that is not done.
 package struct TaskRecord: Sendable, Encodable {
     package let key, title: String
-    /// `stuck`, `failed`, `running` or `waiting`.
+    /// `stuck`, `discarded`, `running` or `waiting`.
     package let stage: String
     /// Why it is stuck, who runs it, or its last error.
     package let detail: String
+
+    var job: JobIdentity { JobIdentity(subsystem: SessionTask.type.subsystem, key: key) }
 }
 
 extension FleetStore {
@@ -32,12 +37,21 @@ extension FleetStore {
     }
 
     /// The lessons that were created or have tasks, sorted by name.
-    package func lessons(named name: String? = nil) async throws -> [LessonRecord] {
-        try await pool.execute(SQL.lessonList, [name.map { .text($0) } ?? .null]).map { row in
+    ///
+    /// - Parameter counting: the most tasks to look at in each lesson, here and below.
+    package func lessons(after name: String = "", atMost limit: Int = .max, counting: Int = .max) async throws
+        -> [LessonRecord]
+    {
+        let rows = try await pool.execute(SQL.lessonNames, [.text(name), .int64(Int64(limit))])
+        return try await lessons(named: rows.map { try $0.get(0, as: String.self) }, counting: counting)
+    }
+
+    func lessons(named names: [String], counting: Int = .max) async throws -> [LessonRecord] {
+        try await pool.execute(SQL.lessonList, [.textArray(names), .int64(Int64(counting))]).map { row in
             func count(_ stage: String) throws -> Int { try row.get(stage, as: Int?.self) ?? 0 }
             return try LessonRecord(
                 name: row.get("name"), title: row.get("title"), closed: row.get("closed"), done: count("done"),
-                running: count("running"), waiting: count("waiting"), stuck: count("stuck"), failed: count("failed"),
+                running: count("running"), waiting: count("waiting"), stuck: count("stuck"), discarded: count("discarded"),
                 cancelled: count("cancelled"))
         }
     }
@@ -45,11 +59,22 @@ extension FleetStore {
     /// The tasks of a lesson that are not done or cancelled. Those that need a person come first.
     ///
     /// - Parameter onlyCancellable: whether to leave out tasks that have ended or are being cancelled.
-    package func tasks(ofLesson name: String, atMost limit: Int, onlyCancellable: Bool = false) async throws
-        -> [TaskRecord]
+    package func tasks(ofLesson name: String, atMost limit: Int, onlyCancellable: Bool = false, counting: Int = .max)
+        async throws -> [TaskRecord]
     {
-        try await pool.execute(SQL.lessonTasks, [.text(name), .int64(Int64(limit)), .bool(onlyCancellable)]).map {
+        let values: [PostgresValue] = [.text(name), .int64(Int64(limit)), .bool(onlyCancellable), .int64(Int64(counting))]
+        return try await pool.execute(SQL.lessonTasks, values).map {
             try TaskRecord(key: $0.get(0), title: $0.get(1), stage: $0.get(2), detail: $0.get(3))
         }
+    }
+
+    /// Cancels some of the tasks of a lesson that wait or run.
+    ///
+    /// - Returns: how many it has cancelled, and whether there can be more.
+    func cancelTasks(ofLesson name: String, atMost limit: Int) async throws -> (count: Int, hasMore: Bool) {
+        let found = try await tasks(ofLesson: name, atMost: limit, onlyCancellable: true)
+        var count = 0
+        for task in found where try await cancel(task.job, reason: "its lesson was closed") != .finished { count += 1 }
+        return (count, found.count == limit)
     }
 }

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
@@ -23,6 +24,8 @@ package struct SessionsFeature: PullSubsystemFeature {
     package init() {}
 
     package func web(_ context: WebContext) -> (any WebPart)? { SessionAPI(store: context.store) }
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? { LessonPages.part }
 
     package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] { [TaskDuty(context)] }
 

@@ -80,6 +80,22 @@ package struct Features: Sendable {
         throw ProcessFailure(.configuration, Self.refusal(what, needs: feature.name))
     }
 
+    /// The grants for a new token.
+    ///
+    /// - Throws: ``ProcessFailure`` if one is not valid.
+    package func checkedGrants(of role: TokenRole?, and others: [Grant]) throws -> [Grant] {
+        // All grants of a token must fit into a header, as a JWT.
+        let (kinds, bytesMax) = (grants, 5_000)
+        for one in others {
+            try require("the grant \(one)") { $0.grants.contains { $0.name == one.kind } }
+            do { try kinds.check(one) } catch { throw ProcessFailure(.usage, "\(error)") }
+        }
+        guard others.reduce(0, { $0 + $1.description.utf8.count + 1 }) <= bytesMax else {
+            throw ProcessFailure(.usage, "the grants can have at most \(bytesMax) bytes; use wider ones")
+        }
+        return (role.map(kinds.grants) ?? []) + others
+    }
+
     private static func refusal(_ what: String, needs name: String) -> String {
         "\(what) needs the feature \(name); remove it from \(FeatureSettings.key), and run: gaia migrate"
     }

@@ -102,14 +102,14 @@ struct CronCommand: AsyncParsableCommand {
                     [
                         schedule.name, schedule.every, schedule.zone, schedule.type, schedule.catchUp, schedule.overlap,
                         schedule.state, schedule.paused ? "-" : schedule.nextAt, schedule.lastAt ?? "-",
-                        Terminal.grouped(schedule.skipped),
+                        Terminal.grouped(schedule.skipped), schedule.tally ?? "-",
                     ]
                 }
                 Terminal.print(
                     Terminal.table(
                         [
                             "schedule", "every", "zone", "type", "catch up", "overlap", "state", "next", "last",
-                            "skipped",
+                            "skipped", "latest runs",
                         ],
                         rows))
             }
@@ -118,7 +118,7 @@ struct CronCommand: AsyncParsableCommand {
 
     /// `gaia cron show`
     struct Show: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Show a schedule and the ticks that it has skipped.")
+        static let configuration = CommandConfiguration(abstract: "Show a schedule, its latest runs and its skipped ticks.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
@@ -139,6 +139,10 @@ struct CronCommand: AsyncParsableCommand {
                     ]
                 Terminal.print("\(schedule.name)")
                 for (name, value) in facts { Terminal.print(Terminal.field(name, value, width: 16)) }
+                let runs = schedule.runs.map { [$0.run, $0.at, $0.state, $0.code ?? "", $0.job ?? ""] }
+                if !runs.isEmpty {
+                    Terminal.print("\n" + Terminal.table(["run", "started", "outcome", "code", "job"], runs))
+                }
                 guard let ticks = schedule.skippedTicks, !ticks.isEmpty else { return }
                 let rows = ticks.prefix(Self.ticksMax).map { tick -> [String] in
                     let why = SkippedTick.Reason(rawValue: tick.reason)?.explanation(

@@ -213,9 +213,6 @@ struct TokenCommand: AsyncParsableCommand {
 }
 
 struct GrantOptions: ParsableArguments {
-    /// All grants of a token must fit into a header, as a JWT.
-    private static let bytesMax = 5_000
-
     @Option(
         help: ArgumentHelp(
             "A right, such as enqueue:mail; can be repeated. See 'gaia help token'.", valueName: "grant"),
@@ -230,15 +227,7 @@ struct GrantOptions: ParsableArguments {
     }
 
     func grants(_ features: Features) throws -> [Grant] {
-        let kinds = features.grants
-        for one in grant {
-            try features.require("the grant \(one)") { $0.grants.contains { $0.name == one.kind } }
-            do { try kinds.check(one) } catch { throw ProcessFailure(.usage, "\(error)") }
-        }
-        guard grant.reduce(0, { $0 + $1.description.utf8.count + 1 }) <= Self.bytesMax else {
-            throw ProcessFailure(.usage, "the grants can have at most \(Self.bytesMax) bytes; use wider ones")
-        }
-        return (role.map(kinds.grants) ?? []) + grant
+        try features.checkedGrants(of: role, and: grant)
     }
 }
 
@@ -279,10 +268,9 @@ extension FleetStore {
     }
 }
 
-/// A name is part of the principal, which goes into headers and logs.
 private func tokenName(_ text: String) throws -> String {
-    if text.wholeMatch(of: #/[A-Za-z0-9._@-]{1,100}/#.matchingSemantics(.unicodeScalar)) != nil { return text }
-    throw ValidationError("The name of a token must have 1 to 100 letters, digits and characters of . _ @ -")
+    if let flaw = StoredToken.flaw(inName: text) { throw ValidationError(flaw) }
+    return text
 }
 
 private func userID(_ text: String) throws -> String {

@@ -7,6 +7,8 @@ package struct Action {
     let target: String
     let question, destination: String?
     let perform: () async throws -> String?
+    /// Is shown once, in the answer to the form, if the action succeeds. It is in no address and no record.
+    package var secret: String?
 
     /// - Parameters:
     ///   - question: what to ask first. Nil only if the action can be undone.
@@ -41,12 +43,23 @@ extension PageContext {
             throw error
         }
         try await store.endAction(id, outcome: outcome ?? "Nothing was changed.")
-        guard outcome != nil else {
+        guard let outcome else {
             throw PageError(
                 "Nothing was done, because \(action.target) has changed in the meantime. Reload the page.", status: 409)
         }
         let next = action.destination ?? back
+        if let secret = action.secret { return reveal(secret, action.target, outcome, next: next).response(site, for: user) }
         return .redirect(to: "\(next)\(next.contains("?") ? "&" : "?")done=\(id)")
+    }
+
+    private func reveal(_ secret: String, _ target: String, _ outcome: String, next: String) -> WebPage {
+        WebPage(
+            title: "Secret",
+            content: """
+                <div class='prompt'><h1>\(target, max: 500)</h1><p>\(outcome) Copy the secret now. It is not shown again.</p>
+                <pre id='secret' tabindex='0'>\(secret)</pre>
+                <div class='controls'><a class='button' href='\(next)' data-close>Done</a></div></div>
+                """)
     }
 
     /// The same form again, with the question. The script shows it in a dialog.

@@ -93,8 +93,7 @@ final class SignIn: Sendable {
                 <h1 class='brand'><img src='/icon.svg?v=\(version)' alt='' width='28' height='28'>GAIA Fleet</h1>
                 <label>Token<input type='password' name='token' autocomplete='current-password' required autofocus></label>
                 <button class='primary'>Sign in</button>
-                <p class='hint'>Paste the token that you were given. If you run this fleet, create one:<br>
-                <code>gaia token add NAME --role operator</code></p></form>
+                <p class='hint'>Paste the token that you were given. An operator can create one for you.</p></form>
                 """)
     }
 }

@@ -35,14 +35,26 @@ package struct WebPage {
         return PageResponse(html.text, status: status)
     }
 
-    /// The keys 1, 2, 3 … open the entries of the menu.
+    /// A wide window shows this many entries of the menu in the header.
+    private static let entriesInRow = 8
+
+    /// One row at any width. A popover has the whole menu, and needs no script. The keys 1, 2, 3 … open its entries.
     private func header(_ site: Site, _ user: Caller) -> HTML {
         let routes = site.routes.filter { $0.isOpen(to: user) }
-        let entries = routes.compactMap { route in route.menu.map { (route.path, $0) } }
+        let entries = routes.compactMap { route in route.menu.map { (path: route.path, title: $0) } }
+        let links: [HTML] = entries.map {
+            "<a href='\($0.path)'\(if: $0.path == menu, " aria-current='page'")>\($0.title)</a>"
+        }
+        let here: HTML? = entries.first { $0.path == menu }.map { "<span>: \($0.title)</span>" }
+        let (row, rest) = (links.prefix(Self.entriesInRow), links.dropFirst(Self.entriesInRow))
+        let whole: HTML = """
+            <button popovertarget='menu'><b class='narrow'>Menu</b><b class='wide'>More</b>\(here ?? "")</button>\
+            <div id='menu' popover><div class='narrow'>\(for: row, { $0 })</div>\(for: rest, { $0 })</div>
+            """
         return """
             <a class='skip' href='#main'>Skip to the content</a>
             <header><a class='brand' href='/'><img src='/icon.svg?v=\(site.version)' alt='' width='20' height='20'>GAIA Fleet</a>
-            <nav>\(for: entries, { "<a href='\($0.0)'\(if: $0.0 == menu, " aria-current='page'")>\($0.1)</a>" })</nav>
+            <nav aria-label='Pages'>\(for: row, { $0 })\(if: links.count > 1, whole)</nav>
             \(for: routes, \.header)
             <span id='connection' class='badge note'><noscript>Reload to update</noscript></span></header>
             """
@@ -65,7 +77,8 @@ package struct PageError: Error {
     package init(_ text: String, status: Int = 422) { (self.text, self.status) = (text, status) }
 
     init(_ problem: Problem) {
-        self.init(problem.detail.prefix(1).uppercased() + problem.detail.dropFirst() + ".", status: problem.status.code)
+        let text = problem.detail.withoutCommand
+        self.init(text.prefix(1).uppercased() + text.dropFirst() + ".", status: problem.status.code)
     }
 
     var page: WebPage {
@@ -76,5 +89,15 @@ package struct PageError: Error {
                 <div class='prompt'><h1>\(title)</h1><p role='alert'>\(text, max: 2_000)</p>
                 <div class='controls'><a class='button' href='/' data-close>Close</a></div></div>
                 """)
+    }
+}
+
+extension String {
+    /// A message that was also written for terminals, without the command at its end, as in `…; to see all: gaia cron list`.
+    package var withoutCommand: String {
+        guard let command = firstRange(of: ": gaia ") else { return self }
+        let text = self[..<command.lowerBound]
+        let advice = ["; to ", "; see", ". To "].compactMap { text.ranges(of: $0).last?.lowerBound }.max()
+        return String(text[..<(advice ?? text.endIndex)])
     }
 }

@@ -346,7 +346,7 @@ struct PullTests {
             try await session.send("release", job: task)
             try await pull.enqueue(SessionTask(title: "Late", lesson: "l"), key: "d")
             #expect(try await pull.fleet.mailbox.reply("d").errorCode == "lesson.closed")
-            #expect(try await pull.store.lessons().map { [$0.done, $0.cancelled, $0.failed] } == [[1, 2, 1]])
+            #expect(try await pull.store.lessons().map { [$0.done, $0.cancelled, $0.discarded] } == [[1, 2, 1]])
             try await pull.gaia("lesson", "open", "l")
             #expect(try await pull.store.lessons().map(\.closed) == [false])
         }

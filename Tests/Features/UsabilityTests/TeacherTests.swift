@@ -55,7 +55,7 @@ struct TeacherTests {
 
             let fleet = [
                 "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
-                "/schedules", "/limits", "/locks", "/activity", "/services", "/action",
+                "/schedules", "/limits", "/locks", "/activity", "/services", "/routes", "/tokens", "/lessons", "/action",
             ]
             for path in fleet {
                 #expect(try await kim.get(path).status == 403, "\(path)")
@@ -158,7 +158,7 @@ struct TeacherTests {
             #expect(try await kim.get("/").header("Location") == "/class?id=7b")
             #expect(try await kim.get("/class?id=7b").status == 200)
             #expect(try await kim.get("/classroom.js").status == 200)
-            #expect(try await viewer.get("/").header("Location") == "/services")
+            #expect(try await viewer.get("/").header("Location") == "/lessons")
             let page = try await viewer.get("/services")
             #expect(page.status == 200 && !page.text.contains("href='/jobs'"))
         }

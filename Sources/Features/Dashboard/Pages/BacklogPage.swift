@@ -10,7 +10,7 @@ extension DashboardPages {
         let views = try await ListBacklogs(subsystem: name).perform(in: operations).backlogs
         let totals = HTML.table(
             ["Subsystem", "Mode", "#Waiting", "#Ready", "#Oldest", "#Running", "#Blocked groups", "#Workers"], views,
-            empty: "No subsystem has a backlog. Switch one with <code>gaia subsystem set NAME --mode fair</code>."
+            empty: "No subsystem has a backlog. Only subsystems in the mode fair have one."
         ) { view in
             [
                 "<a href='\(address("/backlog", ["name": view.subsystem]))'><b>\(view.subsystem)</b></a>",

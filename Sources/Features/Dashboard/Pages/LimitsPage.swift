@@ -15,7 +15,7 @@ extension DashboardPages {
             let closed: HTML? = limit.closedUntil.map {
                 " \(HTML.badge("closed", .warning))<small>\(limit.reason ?? "", max: 200) · opens \(HTML.time($0))</small>"
             }
-            let warning: HTML? = limit.warning.map { "<small>\($0, max: 400)</small>" }
+            let warning: HTML? = limit.warning.map { "<small>\($0.withoutCommand, max: 400)</small>" }
             let pattern: HTML? = limit.pattern.map { "<small>limited by \($0, max: 200)</small>" }
             let isRule = pattern == nil && (limit.rate != nil || limit.concurrency != nil)
             return [

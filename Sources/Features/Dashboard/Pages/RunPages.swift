@@ -14,7 +14,7 @@ extension DashboardPages {
             ["Run", "State", "Progress", "#Started", "#Finished"], list.runs,
             empty: list.next != nil
                 ? "No runs found so far."
-                : "No runs found. Each tick of a schedule starts one, and so does <code>gaia enqueue --run NAME</code>."
+                : "No runs found. Each tick of a <a href='/schedules'>schedule</a> starts one, and so does a job that names a run."
         ) { run in
             [
                 .link(toRun: run.name), .state(run.state), "\(Self.bar(run))<small>\(run.progress)</small>",

@@ -1,27 +1,34 @@
 import FleetHost
+import FleetModel
 import FleetPages
 import FleetStatus
 import FleetStore
 
 extension DashboardPages {
-    /// Fewer than in other lists, because each row has two forms and a payload.
+    /// Fewer than in other lists, because each row has three forms and a payload.
     private static let schedulesMax = 20
+    private static let marksMax = 10
     private static let skippedTicksMax = 100
 
     func schedulesPage() async throws -> WebPage {
         if !self["name"].isEmpty { return try await schedulePage(self["name"]) }
         let found = try await store.schedules(after: self["after"], atMost: Self.schedulesMax + 1)
         let shown = Array(found.prefix(Self.schedulesMax))
+        let runs = try await store.latestRuns(ofSchedules: shown.map(\.name))
         let table = HTML.table(
-            ["Schedule", "When", "Job", "#Skipped", "#Last", "#Next", ""], shown,
-            empty: "There are no schedules. Add one with <code>gaia cron set</code>."
+            ["Schedule", "Latest runs", "When", "Job", "#Last", "#Next", ""], shown, empty: "There are no schedules.",
+            bytesMax: .max
         ) { schedule in
-            [
-                "<a href='\(address("/schedules", ["name": schedule.name]))'><b>\(schedule.name, max: 200)</b></a>",
+            let (name, latest) = (schedule.name, runs[schedule.name] ?? [])
+            let tally = ScheduleView(schedule, runs: latest, in: operations).tally
+            return [
+                "<a href='\(address("/schedules", ["name": name]))'><b>\(name, max: 200)</b></a>\(Self.failing(schedule))",
+                "\(Self.marks(latest))<small><a href='\(Self.runsAddress(name))'>\(tally ?? "Show runs")</a></small>",
                 "<code>\(schedule.expression, max: 100)</code><small>\(schedule.zone, max: 60)</small>",
                 "\(schedule.type, max: 120)<small>\(content(schedule.payload, of: schedule.type, max: 120))</small>",
-                "\(schedule.skipped)", .time(schedule.lastAt), Self.next(of: schedule),
-                "\(pauseButton(schedule))\(button("Remove", "remove schedule", ["schedule": schedule.name]))",
+                .time(schedule.lastAt),
+                "\(Self.next(of: schedule))\(if: schedule.skipped > 0, "<small>\(schedule.skipped) skipped</small>")",
+                "\(runButton(schedule))\(pauseButton(schedule))\(button("Remove", "remove schedule", ["schedule": name]))",
             ]
         }
         let next = found.count > shown.count ? shown.last.map { address("/schedules", ["after": $0.name]) } : nil
@@ -30,6 +37,7 @@ extension DashboardPages {
             content: """
                 <header><h1>Schedules</h1></header>
                 <section>\(table)\(with: next, { "<footer><a class='button' rel='next' href='\($0)'>More</a></footer>" })</section>
+                \(if: isOperator, scheduleForm)
                 """)
     }
 
@@ -46,12 +54,11 @@ extension DashboardPages {
                 "\(tick.reason.explanation(job: tick.job), max: 300)",
             ]
         }
-        // The id changes with each job, so a form that is sent twice creates one job.
-        let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
-        let run = button("Run now", "run schedule", ["schedule": name, "run": id], isPrimary: true)
-        let runs: HTML = "<a class='button' href='\(address("/runs", ["prefix": "cron/\(name)/"]))'>Show runs</a>"
+        let latest = try await store.latestRuns(ofSchedules: [name])[name] ?? []
+        let view = ScheduleView(schedule, runs: latest, in: operations)
+        let runs: HTML = "<a class='button' href='\(Self.runsAddress(name))'>Show runs</a>"
         let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
-        let shown = ScheduleView(schedule, in: operations).facts.filter { !personal.contains($0.0) }
+        let shown = view.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
             <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
             <dt>payload</dt><dd>\(content(schedule.payload, of: schedule.type, max: 2_000))</dd>\
@@ -60,20 +67,88 @@ extension DashboardPages {
         return WebPage(
             title: "Schedule", menu: "/schedules", refresh: 5,
             content: """
-                <header><h1>\(name, max: 200)</h1><div>\(runs)\(pauseButton(schedule))\(run)</div></header>
-                \(HTML.section("Schedule", facts))\(HTML.section("Latest skipped ticks", skipped))
+                <header><h1>\(name, max: 200)\(Self.failing(schedule))</h1>\
+                <div>\(runs)\(pauseButton(schedule))\(runButton(schedule, isPrimary: true))</div></header>
+                <div class='columns'><div>\(HTML.section("Latest runs", aside: "\(view.tally ?? "")", Self.table(latest)))</div>
+                <div>\(HTML.section("Schedule", facts))\(HTML.section("Latest skipped ticks", skipped))</div></div>
                 """)
+    }
+
+    private static func runsAddress(_ name: String) -> String { address("/runs", ["prefix": "cron/\(name)/"]) }
+
+    private static func failing(_ schedule: CronRecord) -> HTML {
+        schedule.failures > 0 ? " \(HTML.badge("failing", .bad))" : ""
+    }
+
+    /// The oldest is on the left.
+    private static func marks(_ runs: [ScheduledRun]) -> HTML {
+        let states = runs.prefix(marksMax).reversed().map(\.state.rawValue)
+        guard !states.isEmpty else { return "" }
+        return """
+            <span class='marks' role='img' aria-label='Oldest first: \(states.joined(separator: ", "))'>\
+            \(for: states, { HTML.badge("", Tone(state: $0)) })</span>
+            """
+    }
+
+    private static func table(_ runs: [ScheduledRun]) -> HTML {
+        .table(["Run", "Outcome", "Error", "#Started"], runs, empty: "It has not run yet.", bytesMax: 40_000) { run in
+            let name: HTML = "\(String(run.run.split(separator: "/").last ?? ""), max: 100)"
+            let code: HTML = "\(run.code ?? "", max: 100)"
+            let job = run.hasJobs ? run.job : nil
+            return [
+                run.hasJobs
+                    ? "<a href='\(address("/run", ["name": run.run]))'>\(name)</a>"
+                    : "\(name)<small>Its jobs were deleted.</small>",
+                .state(run.state.rawValue),
+                job.map { "<a href='\(address("/job", ["id": $0.description]))'>\(code)</a>" }
+                    ?? (run.code == nil ? "" : code),
+                .time(run.at),
+            ]
+        }
+    }
+
+    private var scheduleForm: HTML {
+        let inputs: HTML = """
+            <label>Name<input name='schedule' required></label>
+            <label>Cron expression<input name='every' placeholder='30 2 * * *' required></label>
+            <label>Time zone<input name='zone' value='UTC' required></label>
+            <label>Job type<input name='type' placeholder='api.request.v1' required></label>
+            <label>Payload as JSON<input name='payload' value='{}' required></label>
+            """
+        return .section("Add a schedule", "<div class='filters'>\(button("Add", "add schedule", inputs: inputs))</div>")
+    }
+
+    private func runButton(_ schedule: CronRecord, isPrimary: Bool = false) -> HTML {
+        // The id changes with each job, so a form that is sent twice creates one job.
+        let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
+        return button("Run now", "run schedule", ["schedule": schedule.name, "run": id], isPrimary: isPrimary)
     }
 
     private static func next(of schedule: CronRecord) -> HTML {
         if schedule.paused { return .badge(schedule.state, schedule.fault == nil ? .note : .bad) }
-        let badge = HTML.badge(schedule.state, schedule.isOverdue ? .bad : .warning)
+        let badge = schedule.isOverdue ? HTML.badge("overdue", .bad) : .badge("waiting", .warning)
         return "\(if: schedule.isOverdue || schedule.waitsFor != nil, "\(badge) ")\(HTML.time(schedule.nextAt))"
     }
 
     private func pauseButton(_ schedule: CronRecord) -> HTML {
         let name = ["schedule": schedule.name]
         return schedule.paused ? button("Resume", "resume schedule", name) : button("Pause", "pause schedule", name)
+    }
+
+    func addSchedule() async throws -> Action {
+        let schedule: CronSchedule
+        do {
+            schedule = CronSchedule(
+                name: self["schedule"], expression: try CronExpression(self["every"]), zone: self["zone"],
+                type: try JobType(validating: self["type"]), payload: try RawJSON(self["payload"]).text)
+        } catch {
+            throw PageError("The schedule is not valid: \(error).")
+        }
+        // The form does not have all options, so it would reset them.
+        guard try await store.schedule(named: self["schedule"]) == nil else {
+            throw PageError("There is already a schedule with this name. Choose another name.", status: 409)
+        }
+        return Action(SetSchedule(schedule), in: operations, question: "Add this schedule? Each tick creates a job.")
     }
 
     func runSchedule() -> Action {

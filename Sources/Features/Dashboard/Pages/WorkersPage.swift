@@ -22,7 +22,7 @@ extension DashboardPages {
             ["Worker", "State", "Slots", "Doing"] + (isBrief ? [] : ["#Processed/s", "#Last report", ""]),
             rows.filter { !$0.record.isRelay },
             empty: state.snapshot.ledger.content == nil
-                ? "The database has not answered yet." : "No workers found. Start one with <code>gaia worker</code>.",
+                ? "The database has not answered yet." : "No workers found.",
             bytesMax: isBrief ? 3_000 : 60_000
         ) { row in
             let worker = row.record

@@ -82,15 +82,9 @@ struct RouteCommand: AsyncParsableCommand {
                 stripsPrefix: stripPrefix, healthPath: healthPath)
             try await report {
                 let loaded = try settings.load()
-                if !route.jobs.isEmpty { try loaded.features.require("a route to jobs") { $0.name == "jobs-api" } }
-                if let type = loaded.features.all.flatMap(\.internalTypes).first(where: route.jobs.contains) {
-                    throw ProcessFailure(.usage, "only the fleet itself enqueues \(type); no route can run it")
-                }
+                try route.check(loaded.features)
                 try await loaded.withMigratedStore("gaia route") { store in
-                    try await store.recordCommand("add route", on: route.name) {
-                        try Self.checkHost(of: route, beside: await store.gatewayState().routes)
-                        try await store.putRoute(route)
-                    }
+                    try await store.recordCommand("add route", on: route.name) { try await route.add(to: store) }
                 }
                 Terminal.print("\(route.name) goes to \(route.targetText)")
                 if !isPublic { Terminal.print("clients need the grant \(route.grant.description)") }
@@ -98,16 +92,6 @@ struct RouteCommand: AsyncParsableCommand {
                     Terminal.print(
                         "\(name) does not keep users apart: tokens also need enqueue:\(name), and users get 403")
                 }
-            }
-        }
-
-        /// A gateway would not use the route to the service.
-        private static func checkHost(of route: GatewayRoute, beside others: [GatewayRoute]) throws {
-            let routes = others.filter { $0.host == route.host && $0.name != route.name } + [route]
-            if routes.contains(where: \.servesPages), let service = routes.compactMap(\.service).first {
-                throw ProcessFailure(
-                    .usage,
-                    "the pages cannot share a host with \(service), whose scripts could use them; use another --host")
             }
         }
     }
@@ -167,7 +151,25 @@ struct RouteCommand: AsyncParsableCommand {
 }
 
 extension GatewayRoute {
-    fileprivate var targetText: String {
+    /// - Throws: ``ProcessFailure`` if the fleet cannot run its jobs.
+    func check(_ features: Features) throws {
+        if !jobs.isEmpty { try features.require("a route to jobs") { $0.name == "jobs-api" } }
+        if let type = features.all.flatMap(\.internalTypes).first(where: jobs.contains) {
+            throw ProcessFailure(.usage, "only the fleet itself enqueues \(type); no route can run it")
+        }
+    }
+
+    /// - Throws: ``InvalidEntry``, also if a gateway would not use the route to a service afterwards.
+    func add(to store: FleetStore) async throws {
+        let routes = try await store.gatewayState().routes.filter { $0.host == host && $0.name != name } + [self]
+        if routes.contains(where: \.servesPages), let service = routes.compactMap(\.service).first {
+            throw InvalidEntry(
+                description: "the pages cannot share a host with \(service), whose scripts could use them; use another host")
+        }
+        try await store.putRoute(self)
+    }
+
+    var targetText: String {
         switch target {
         case .service(let name): "service \(name)"
         case .job(let type): "job \(type)"

@@ -7,29 +7,40 @@ insert into gaia.lesson as l (name, title, closed) values ($1, coalesce($2::text
 on conflict (name) do update set title = coalesce($2::text, l.title), closed = coalesce($3::bool, l.closed)
 returning closed;
 
+-- name: lessonNames
+-- The lessons that were created or have tasks, with one index lookup for each.
+-- $1 the name before the first, $2 at most
+with recursive used (name) as (
+    select min(lesson) from gaia.task where lesson > $1::text
+    union all
+    select (select min(lesson) from gaia.task where lesson > u.name) from used u where u.name is not null
+)
+(select name from used where name is not null limit $2::int8)
+union
+(select name from gaia.lesson where name > $1 order by name limit $2)
+order by name
+limit $2;
+
 -- name: lessonList
 -- Lessons with the number of their tasks in each stage.
--- $1 only this name
-with counts as (
-    select lesson as name, count(*) filter (where stage = 'done') as done, count(*) filter (where stage = 'running') as running,
-        count(*) filter (where stage = 'waiting') as waiting, count(*) filter (where stage = 'stuck') as stuck,
-        count(*) filter (where stage = 'failed') as failed, count(*) filter (where stage = 'cancelled') as cancelled
-    from gaia.task_stage
-    where lesson = coalesce($1::text, lesson)
-    group by lesson
-)
-select n.name, coalesce(l.title, '') as title, coalesce(l.closed, false) as closed, c.done, c.running, c.waiting, c.stuck, c.failed,
-    c.cancelled
-from (select name from counts union select name from gaia.lesson where name = coalesce($1::text, name)) n
+-- $1 names, $2 how many tasks to count for each
+select n.name, coalesce(l.title, '') as title, coalesce(l.closed, false) as closed, c.*
+from unnest($1::text[]) n (name)
 left join gaia.lesson l using (name)
-left join counts c using (name)
+cross join lateral (
+    select count(*) as tasks, count(*) filter (where stage = 'done') as done, count(*) filter (where stage = 'running') as running,
+        count(*) filter (where stage = 'waiting') as waiting, count(*) filter (where stage = 'stuck') as stuck,
+        count(*) filter (where stage = 'discarded') as discarded, count(*) filter (where stage = 'cancelled') as cancelled
+    from (select stage from gaia.task_stage where lesson = n.name limit $2::int8) t
+) c
+where l.name is not null or c.tasks > 0
 order by n.name;
 
 -- name: lessonTasks
 -- The tasks of a lesson that are not done or cancelled. Those that need a person come first.
--- $1 name, $2 at most, $3 only those that can be cancelled
+-- $1 name, $2 at most, $3 only those that can be cancelled, $4 among how many tasks to look
 select key, title, stage, detail
-from gaia.task_stage
-where lesson = $1 and stage not in ('done', 'cancelled') and not ($3 and (has_ended or is_cancelling))
-order by array_position('{stuck,failed,running,waiting}', stage), priority desc, key
+from (select * from gaia.task_stage where lesson = $1 limit $4::int8) t
+where stage not in ('done', 'cancelled') and not ($3 and (has_ended or is_cancelling))
+order by array_position('{stuck,discarded,running,waiting}', stage), priority desc, key
 limit $2;

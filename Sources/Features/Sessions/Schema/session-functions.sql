@@ -166,7 +166,7 @@ create or replace view gaia.task_stage as
 select t.key, t.lesson, t.title, j.priority, j.finished_at is not null as has_ended,
     exists (select from gaia.cancellation c where c.subsystem = 'session' and c.key = t.key) as is_cancelling,
     case when j.state = 'succeeded' then 'done'
-        when j.state = 'discarded' then 'failed'
+        when j.state = 'discarded' then 'discarded'
         when j.state = 'cancelled' then 'cancelled'
         when s.reason is not null then 'stuck'
         when j.state = 'running' then 'running'

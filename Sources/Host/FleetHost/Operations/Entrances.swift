@@ -102,7 +102,7 @@ extension Problem: ExitStatusError {
     package static func wrongState(_ detail: String) -> Problem { Problem(.conflict, code: wrongStateCode, detail) }
 
     /// Nil for an error that says nothing to a client, such as a bug. The host explains an outage of the database.
-    init?(refusal error: any Error) {
+    package init?(refusal error: any Error) {
         if let problem = error as? Problem {
             self = problem
         } else if error is ProcessFailure || error is AMQPError || DatabaseFault.isData(error) {

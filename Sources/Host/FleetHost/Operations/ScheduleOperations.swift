@@ -14,6 +14,11 @@ package struct ScheduleView: Codable, Sendable {
         package let job: String?
     }
 
+    package struct Run: Codable, Sendable {
+        package let run, at, state: String
+        package let job, code: String?
+    }
+
     package let name, every, zone, catchUp, overlap, type, state, nextAt: String
     package let backoff, fault, waitsFor, lastAt: String?
     /// Nil if the caller cannot read the jobs of the type.
@@ -25,13 +30,15 @@ package struct ScheduleView: Codable, Sendable {
     package let group, groupFailure: String?
     package let debounce, debounceMax: Int64?
     package let urgent, paused: Bool
-    package let skipped: Int
+    package let skipped, failures: Int
+    /// The newest first.
+    package let runs: [Run]
     /// Nil in lists.
     package fileprivate(set) var skippedTicks: [Tick]?
 
     private enum CodingKeys: String, CodingKey {
         case name, every, zone, overlap, type, state, backoff, fault, payload, subject, urgent, paused, skipped
-        case priority, group
+        case priority, group, failures, runs
         case groupFailure = "group_failure"
         case debounce = "debounce_ms"
         case debounceMax = "debounce_max_ms"
@@ -46,7 +53,11 @@ package struct ScheduleView: Codable, Sendable {
         case skippedTicks = "skipped_ticks"
     }
 
-    package init(_ record: CronRecord, in context: OperationContext) {
+    package init(_ record: CronRecord, runs: [ScheduledRun], in context: OperationContext) {
+        failures = record.failures
+        self.runs = runs.map {
+            Run(run: $0.run, at: $0.at, state: $0.state.rawValue, job: $0.job?.description, code: $0.code)
+        }
         (name, every, zone, type) = (record.name, record.expression, record.zone, record.type)
         (catchUp, overlap, state, nextAt) = (record.catchUp, record.overlap, record.state, record.nextAt)
         (deadline, backoff, attemptsMax) = (record.deadline?.milliseconds, record.backoff, record.attemptsMax)
@@ -60,11 +71,18 @@ package struct ScheduleView: Codable, Sendable {
         debounceMax = record.group?.debounce?.delayMax.milliseconds
     }
 
+    /// Such as `26 of 26 failed`. It counts the runs that have succeeded or failed; nil if there are none.
+    package var tally: String? {
+        let (failed, succeeded) = (runs.count { $0.state == "failed" }, runs.count { $0.state == "succeeded" })
+        if failed > 0 { return "\(failed) of \(failed + succeeded) failed" }
+        return succeeded > 0 ? "\(succeeded) succeeded" : nil
+    }
+
     /// What it does and its state, for people. The payload and the times are left to the caller.
     package var facts: [(String, String)] {
         func time(_ milliseconds: Int64?) -> String? { milliseconds.map { Backoff.text(.milliseconds($0)) } }
         let facts: [(String, String?)] = [
-            ("state", state), ("invalid because", fault), ("waits for", waitsFor), ("every", every), ("zone", zone),
+            ("state", state), ("latest runs", tally), ("invalid because", fault), ("waits for", waitsFor), ("every", every), ("zone", zone),
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
             ("deadline", time(deadline)),
             ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),
@@ -98,7 +116,8 @@ package struct ListSchedules: FleetOperation {
             throw Problem.badRequest("'limit' must be a whole number from 1 to \(Self.pageMax)")
         }
         let records = try await context.store.schedules(after: after, atMost: limit)
-        return Answer(schedules: records.map { ScheduleView($0, in: context) })
+        let runs = try await context.store.latestRuns(ofSchedules: records.map(\.name))
+        return Answer(schedules: records.map { ScheduleView($0, runs: runs[$0.name] ?? [], in: context) })
     }
 }
 
@@ -128,7 +147,9 @@ package struct ShowSchedule: FleetOperation, NamesSchedule {
     package init(_ name: String) { self.name = name }
 
     package func run(in context: OperationContext) async throws -> ScheduleView {
-        var view = ScheduleView(try await record(in: context), in: context)
+        let record = try await record(in: context)
+        let runs = try await context.store.latestRuns(ofSchedules: [name])[name] ?? []
+        var view = ScheduleView(record, runs: runs, in: context)
         view.skippedTicks = try await context.store.skippedTicks(of: name).map {
             ScheduleView.Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description)
         }

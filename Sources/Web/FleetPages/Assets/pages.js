@@ -54,7 +54,8 @@ async function load() {
   const refreshes = main.dataset.refresh > 0;
   const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
   const response = await fetch(refreshes ? location.href : "/healthz", {signal});
-  if (response.redirected) return location.assign(response.url);
+  // The dialog can have the new secret of the token whose sign-in has just ended.
+  if (response.redirected) return void ($("#secret") || location.assign(response.url));
   const next = mainOf(await response.text());
   fault = response.ok ? undefined : response.status === 503 && next ? "No database" : `Error ${response.status}`;
   // Such a page has gone, or an error page gives way to one.
@@ -161,6 +162,8 @@ dialog.addEventListener("click", (event) => {
   dialog.close();
 });
 
+dialog.addEventListener("close", () => dialog.open || dialog.replaceChildren());
+
 // Keys
 
 function moveFocus(step) {
@@ -172,7 +175,7 @@ function press(event) {
   if (event.ctrlKey || event.metaKey || event.altKey || dialog.open) return;
   if (event.target.matches("input, textarea, select")) return event.key === "Escape" && event.target.blur();
   const keys = {"/": () => $("#find")?.focus(), j: () => moveFocus(1), k: () => moveFocus(-1), r: () => location.reload()};
-  document.querySelectorAll("nav a").forEach((link, index) => keys[index + 1] = () => link.click());
+  document.querySelectorAll($("#menu") ? "#menu a" : "nav a").forEach((link, index) => keys[index + 1] = () => link.click());
   if (!keys[event.key]) return;
   event.preventDefault();
   keys[event.key]();
@@ -229,7 +232,6 @@ if (connection) {
   }, 1000);
   addEventListener("keydown", press);
   document.addEventListener("visibilitychange", refreshIfVisible);
-  $("nav").scrollLeft = ($("[aria-current]")?.offsetLeft ?? 0) - innerWidth / 3;
   // A part of a page can have a script too. It needs `data-keep`, so that a refresh leaves it alone.
   for (const part of main.querySelectorAll("[data-script]")) {
     import(part.dataset.script).then(({start}) => start(part, {$, element, connectEvents, isSelecting, showAges})).catch(console.warn);

@@ -20,6 +20,12 @@ package struct StoredToken: Sendable {
     /// Counted only if it has a quota.
     package let requestsToday: Int64
 
+    /// Nil for a valid name. It is part of the principal, which goes into headers and logs.
+    package static func flaw(inName name: String) -> String? {
+        name.wholeMatch(of: #/[A-Za-z0-9._@-]{1,100}/#.matchingSemantics(.unicodeScalar)) != nil
+            ? nil : "The name of a token must have 1 to 100 letters, digits and characters of . _ @ -"
+    }
+
     fileprivate init(_ row: PostgresRow) throws {
         (id, name, principal) = try (row.get("id"), row.get("name"), row.get("principal"))
         // A text that somebody has written into the table gives no right, and must not lock out all other tokens.
