@@ -94,7 +94,8 @@ final class Dashboard: Sendable {
             PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
             PageRoute(
                 "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
-            PageRoute("/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
+            PageRoute(
+                "/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
         ]
     }

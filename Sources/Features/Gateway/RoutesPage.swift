@@ -47,7 +47,8 @@ struct RoutesPage: PageBuilder {
         let all = service?.instances ?? []
         let up = all.count { service?.health(of: $0) == "up" }
         let badge = HTML.badge(
-            all.isEmpty ? "no instance" : "\(up) of \(all.count) up", up == 0 ? .bad : up < all.count ? .warning : .good)
+            all.isEmpty ? "no instance" : "\(up) of \(all.count) up", up == 0 ? .bad : up < all.count ? .warning : .good
+        )
         return "<a href='\(address("/services", ["name": "\(name)/"]))'>\(badge)</a>"
     }
 

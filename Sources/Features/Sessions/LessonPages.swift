@@ -70,8 +70,11 @@ struct LessonPages: PageBuilder {
             ]
         }
         let more: HTML = "<p class='hint'>These are the first \(Self.rowsMax). Those that need a person come first.</p>"
-        let cancel = button(lesson.closed ? "Cancel tasks" : "Close and cancel", "close and cancel lesson", ["lesson": lesson.name])
-        let canCancel = user.has(Self.cancelGrant) && (lesson.tasks == counted || lesson.running + lesson.waiting + lesson.stuck > 0)
+        let cancel = button(
+            lesson.closed ? "Cancel tasks" : "Close and cancel", "close and cancel lesson", ["lesson": lesson.name])
+        let canCancel =
+            user.has(Self.cancelGrant)
+            && (lesson.tasks == counted || lesson.running + lesson.waiting + lesson.stuck > 0)
         let rest = HTML.section(
             "Tasks that are not done", aside: "<a href='/workers'>Show sessions</a>",
             "\(table)\(if: tasks.count == Self.rowsMax, more)")

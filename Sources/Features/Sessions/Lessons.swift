@@ -51,7 +51,8 @@ extension FleetStore {
             func count(_ stage: String) throws -> Int { try row.get(stage, as: Int?.self) ?? 0 }
             return try LessonRecord(
                 name: row.get("name"), title: row.get("title"), closed: row.get("closed"), done: count("done"),
-                running: count("running"), waiting: count("waiting"), stuck: count("stuck"), discarded: count("discarded"),
+                running: count("running"), waiting: count("waiting"), stuck: count("stuck"),
+                discarded: count("discarded"),
                 cancelled: count("cancelled"))
         }
     }
@@ -62,7 +63,9 @@ extension FleetStore {
     package func tasks(ofLesson name: String, atMost limit: Int, onlyCancellable: Bool = false, counting: Int = .max)
         async throws -> [TaskRecord]
     {
-        let values: [PostgresValue] = [.text(name), .int64(Int64(limit)), .bool(onlyCancellable), .int64(Int64(counting))]
+        let values: [PostgresValue] = [
+            .text(name), .int64(Int64(limit)), .bool(onlyCancellable), .int64(Int64(counting)),
+        ]
         return try await pool.execute(SQL.lessonTasks, values).map {
             try TaskRecord(key: $0.get(0), title: $0.get(1), stage: $0.get(2), detail: $0.get(3))
         }

@@ -118,7 +118,8 @@ struct CronCommand: AsyncParsableCommand {
 
     /// `gaia cron show`
     struct Show: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Show a schedule, its latest runs and its skipped ticks.")
+        static let configuration = CommandConfiguration(
+            abstract: "Show a schedule, its latest runs and its skipped ticks.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")

@@ -48,7 +48,9 @@ extension PageContext {
                 "Nothing was done, because \(action.target) has changed in the meantime. Reload the page.", status: 409)
         }
         let next = action.destination ?? back
-        if let secret = action.secret { return reveal(secret, action.target, outcome, next: next).response(site, for: user) }
+        if let secret = action.secret {
+            return reveal(secret, action.target, outcome, next: next).response(site, for: user)
+        }
         return .redirect(to: "\(next)\(next.contains("?") ? "&" : "?")done=\(id)")
     }
 

@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 /// A ledger with a leader and the yearly schedule `n`. Tests move its next tick to past years, so no tick falls due by itself.
@@ -193,6 +194,66 @@ struct TickTests {
                 try await bench.set(state.rawValue)
                 try await bench.makeDue()
                 #expect(try await bench.lead().first == (state.isFinal ? .created : blocked[overlap]), "\(state)")
+            }
+        }
+    }
+
+    @Test("A run has failed if any of its jobs has, until that job succeeds; retention changes no outcome")
+    func outcomes() async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            func judged() async throws -> [ScheduledRun] {
+                try await bench.ledger.pool.script("update gaia.cron_result set check_at = now()")
+                try await bench.store.judgeScheduledRuns(term: bench.term)
+                return try await bench.store.latestRuns(ofSchedules: ["n"])["n"] ?? []
+            }
+            let first = try await bench.run("a")
+            #expect(try await judged().map(\.state) == [.running])
+            try await bench.set("succeeded")
+            #expect(try await judged().map(\.state) == [.succeeded])
+
+            // A job of the run arrives from the broker later.
+            try await bench.ledger.pool.script(
+                """
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, run, finished_at, errors)
+                values ('test', 'child', 'test.do.v1', 'discarded', 1, '{}', 'x', '\(first.key)', now(), '[{"code": "broken"}]')
+                """)
+            #expect(try await judged().map { [$0.job?.key, $0.code] } == [["child", "broken"]])
+            #expect(try await bench.record().state == "failing")
+            #expect(try await bench.problems().map(\.failures) == [1])
+            try await bench.set("succeeded")
+            #expect(try await judged().map(\.state) == [.succeeded])
+            #expect(try await bench.problems().isEmpty)
+
+            try await bench.set("discarded", where: "key = 'child'")
+            #expect(try await judged().map(\.state) == [.failed])
+            for (condition, hasJobs) in [("key = 'child'", true), ("true", false)] {
+                try await bench.ledger.pool.script("delete from gaia.job where \(condition)")
+                let runs = try await judged()
+                #expect(runs.map(\.state) == [.failed] && runs.map(\.hasJobs) == [hasJobs])
+            }
+
+            // A cancelled run says nothing about the schedule, and a success ends the alarm.
+            for (state, failures) in [("cancelled", 1), ("discarded", 2), ("succeeded", 0)] {
+                let job = try await bench.run(state)
+                try await bench.set(state, where: "key = '\(job.key)'")
+                _ = try await judged()
+                #expect(try await bench.record().failures == failures, "\(state)")
+            }
+        }
+    }
+
+    @Test("A schedule keeps 50 outcomes, and at most 50 runs that have not ended")
+    func outcomesAreBounded() async throws {
+        try await Bench.with(Bench.schedule()) { bench in
+            for round in 1...2 {
+                for number in 1...60 { try await bench.run("\(round)-\(number)") }
+                #expect(try await bench.texts("select run from gaia.cron_result where state = 'running'").count == 50)
+                try await bench.set("discarded")
+                try await eventually("all runs to be judged") {
+                    try await bench.store.judgeScheduledRuns(term: bench.term)
+                    return try await bench.texts("select run from gaia.cron_result where state = 'running'").isEmpty
+                }
+                #expect(try await bench.record().failures == 50)
             }
         }
     }

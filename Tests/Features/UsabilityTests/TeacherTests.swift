@@ -55,7 +55,8 @@ struct TeacherTests {
 
             let fleet = [
                 "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
-                "/schedules", "/limits", "/locks", "/activity", "/services", "/routes", "/tokens", "/lessons", "/action",
+                "/schedules", "/limits", "/locks", "/activity", "/services", "/routes", "/tokens", "/lessons",
+                "/action",
             ]
             for path in fleet {
                 #expect(try await kim.get(path).status == 403, "\(path)")

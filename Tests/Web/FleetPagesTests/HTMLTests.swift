@@ -12,6 +12,13 @@ struct HTMLTests {
         #expect(address("/job", ["id": "a/b +&#é", "empty": ""]) == "/job?id=a/b%20%2B%26%23%C3%A9")
     }
 
+    @Test("A message loses the command at its end, and the words that announce it")
+    func commands() {
+        #expect("there is no limit 'a'; to see all: gaia limit list".withoutCommand == "there is no limit 'a'")
+        #expect("a; an operator can add it: gaia token set".withoutCommand == "a; an operator can add it")
+        #expect("gaia is paused; to end that, wait".withoutCommand == "gaia is paused; to end that, wait")
+    }
+
     @Test("A table stops at its size, and counts the other rows")
     func table() {
         let text = HTML.table(["Name"], Array(1...2_000), bytesMax: 1) { ["\($0)"] }.text

@@ -24,7 +24,8 @@ extension DashboardPages {
             let quota: HTML? = token.quota.map { "<div>\(Int(token.requestsToday)) of \(Int($0)) requests today</div>" }
             let expiry: HTML = token.expiresAt == nil ? "never" : .time(token.expiresAt?.iso8601)
             let rotate = canRotate(as: own) ? button("Rotate", "rotate token", name) : ""
-            let replace = canRotate(as: own) ? button("Replace", "rotate token", ["token": token.name, "now": "yes"]) : ""
+            let replace =
+                canRotate(as: own) ? button("Replace", "rotate token", ["token": token.name, "now": "yes"]) : ""
             return [
                 "<b>\(token.name, max: 100)</b>\(if: token.id == own?.id, " \(HTML.badge("you", .active))")",
                 "\(token.grants.map(\.description).joined(separator: " "), max: 400)",
@@ -91,7 +92,8 @@ extension DashboardPages {
         if let end = own.expiresAt {
             let left = try await end.microsecondsSinceUnixEpoch - store.now().microsecondsSinceUnixEpoch
             guard let hours, hours * 3_600_000_000 <= left else {
-                throw PageError("The new token must expire before yours, at \(end.iso8601). Give fewer hours.", status: 403)
+                throw PageError(
+                    "The new token must expire before yours, at \(end.iso8601). Give fewer hours.", status: 403)
             }
         }
         let limits = TokenLimits(lifetime: hours.map { .seconds($0 * 3_600) }, rate: own.rate, quota: own.quota)

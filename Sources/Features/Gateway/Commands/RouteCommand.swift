@@ -164,7 +164,8 @@ extension GatewayRoute {
         let routes = try await store.gatewayState().routes.filter { $0.host == host && $0.name != name } + [self]
         if routes.contains(where: \.servesPages), let service = routes.compactMap(\.service).first {
             throw InvalidEntry(
-                description: "the pages cannot share a host with \(service), whose scripts could use them; use another host")
+                description:
+                    "the pages cannot share a host with \(service), whose scripts could use them; use another host")
         }
         try await store.putRoute(self)
     }

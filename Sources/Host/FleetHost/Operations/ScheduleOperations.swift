@@ -82,7 +82,8 @@ package struct ScheduleView: Codable, Sendable {
     package var facts: [(String, String)] {
         func time(_ milliseconds: Int64?) -> String? { milliseconds.map { Backoff.text(.milliseconds($0)) } }
         let facts: [(String, String?)] = [
-            ("state", state), ("latest runs", tally), ("invalid because", fault), ("waits for", waitsFor), ("every", every), ("zone", zone),
+            ("state", state), ("latest runs", tally), ("invalid because", fault), ("waits for", waitsFor),
+            ("every", every), ("zone", zone),
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
             ("deadline", time(deadline)),
             ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),

@@ -42,7 +42,7 @@ package struct Caller: Sendable {
 
     /// The answer if it has none of these grants.
     package func missing(_ grants: [String]) -> Problem {
-        let advice = user == nil ? "an operator can add it with 'gaia token set'" : "add it to the claim 'scope'"
+        let advice = user == nil ? "an operator can add it: gaia token set" : "add it to the claim 'scope'"
         var problem = Problem(
             .forbidden, code: "missing_grant",
             "this token lacks the grant \(grants.map { String($0.prefix(300)) }.joined(separator: " or ")); \(advice)")

@@ -1,0 +1,122 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import FleetWeb
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("The pages for tokens, routes and lessons", .serialized, .timeLimit(.minutes(30)))
+struct FeaturePageTests {
+    private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
+
+    @Test("An admin manages tokens, routes and lessons in Chromium, and sees a secret only once")
+    func admin() async throws {
+        try await PullFleet.use(settings: Self.patient) { all in
+            try await Visitor.use(all.web.url) { visitor in
+                try await tokens(visitor, all.web)
+                try await routes(visitor)
+                try await lessons(visitor, all)
+            }
+        }
+    }
+
+    private func tokens(_ visitor: Visitor, _ web: HTTPFleet) async throws {
+        func secret() async throws -> String {
+            try await visitor.sees("gaia_", in: "#secret")
+            let text = try await visitor.value("$('#secret').textContent")
+            try await visitor.value("$('dialog [data-close]').click()")
+            try await visitor.wait("!$('#secret')")
+            return text
+        }
+        func expect(_ status: Int, for secret: String) async throws {
+            try await eventually("the status \(status)") {
+                try await web.http.send("GET", web.url + "/v1/schedules", authorization: "Bearer \(secret)").status == status
+            }
+        }
+        try await visitor.open("/tokens?name=support", showing: "No tokens found")
+        try await visitor.fill("token", "support")
+        try await visitor.fill("role", "viewer")
+        try await visitor.click("Add")
+        let first = try await secret()
+        try await expect(200, for: first)
+        try await visitor.sees("support", in: "tbody")
+        try await visitor.click("Replace")
+        try await visitor.click("Yes, ")
+        let second = try await secret()
+        try await expect(401, for: first)
+        try await expect(200, for: second)
+        try await visitor.act("Remove", "The token was removed")
+        try await expect(401, for: second)
+        try await visitor.fill("user", "mina")
+        try await visitor.act("Revoke", "were revoked")
+        try await visitor.open("/activity", showing: "The token has a new secret")
+        let text = try await visitor.value("document.body.textContent")
+        #expect(![first, second, "mina"].contains { text.contains($0) })
+    }
+
+    private func routes(_ visitor: Visitor) async throws {
+        try await visitor.open("/routes?name=/api/chat", showing: "No routes found")
+        for (name, text) in ["route": "/api/chat", "target": "chat", "wait": "5"] { try await visitor.fill(name, text) }
+        try await visitor.dismiss(after: "Add", "Only a route to jobs can wait")
+        try await visitor.fill("wait", "")
+        try await visitor.act("Add", "The route goes to service chat")
+        try await visitor.sees("no instance")
+        try await visitor.sees("route:/api/chat")
+        try await visitor.act("Remove", "The route was removed")
+        try await visitor.sees("No routes found")
+    }
+
+    private func lessons(_ visitor: Visitor, _ all: PullFleet) async throws {
+        try await visitor.open("/lessons", showing: "There are no lessons")
+        let payload = #"{"title": "<img> lexer", "lesson": "parser"}"#
+        try await all.gaia("enqueue", "--type", "session.task.v1", "--key", "t1", "--payload", payload)
+        try await visitor.sees("parser")
+        try await visitor.open("/lessons?name=parser", showing: "<img> lexer")
+        try await visitor.act("Close and cancel", "Cancelled 1 task.")
+        try await visitor.sees("1 cancelled")
+        try await visitor.act("Open", asks: false, "The lesson is open")
+        try await visitor.act("Close", "The lesson is closed")
+    }
+
+    @Test("Nobody gets more through these pages than their token has")
+    func noEscalation() async throws {
+        let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "session"]) { $1 }
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
+            let limits = TokenLimits(lifetime: .seconds(86_400), rate: 1_000)
+            let ada = try await anybody.signedIn(store.addTestToken("ada", ["view", "operate"], limits: limits))
+            let viewer = try await anybody.signedIn(web.addToken("bo", "view"))
+            let user = try await anybody.signedIn(HTTPFleet.jwt("cy", "view", "operate"))
+            let admin = try await anybody.signedIn(web.addToken("root", "*"))
+            func status(_ client: FormClient, _ form: String) async throws -> Int {
+                try await client.post("/action", "confirmed=yes&verb=\(form)").status
+            }
+
+            #expect(try await viewer.get("/tokens").status == 403)
+            #expect(try await status(viewer, "add+token&token=x&role=viewer") == 403)
+            #expect(try await status(user, "add+token&token=x&role=viewer&hours=1") == 403)
+            #expect(try await status(admin, "add+route&route=/open&kind=service&target=a&access=public") == 303)
+            #expect(try await status(ada, "add+route&route=/open/private&kind=service&target=a") == 303)
+            let refused = [
+                "add+token&token=x&role=admin&hours=1", "add+token&token=x&role=operator&hours=1",
+                "add+token&token=x&grants=read:mail&hours=1", "add+token&token=x&role=viewer",
+                "add+token&token=x&role=viewer&hours=25", "rotate+token&token=bo", "remove+token&token=root",
+                "add+route&route=/a&kind=service&target=a&access=public", "add+route&route=/a&kind=jobs&target=test",
+                "remove+route&route=/open/private", "close+lesson&lesson=parser",
+            ]
+            for form in refused { #expect(try await status(ada, form) == 403, "\(form)") }
+            #expect(try await store.tokens(named: "x").isEmpty)
+
+            let added = try await ada.post("/action", "verb=add+token&token=x&role=viewer&hours=1")
+            #expect(added.status == 200 && added.text.contains("gaia_") && added.header("Cache-Control") == "no-store")
+            #expect(try await store.tokens(named: "x").map(\.rate) == [1_000])
+            #expect(try await status(ada, "add+token&token=x&role=viewer&hours=1") == 409)
+            #expect(try await !ada.get("/tokens").text.contains("gaia_"))
+
+            try await store.pool.script("insert into gaia.lesson (name) values ('parser')")
+            #expect(try await !viewer.get("/lessons").text.contains("parser"))
+            #expect(try await admin.get("/lessons").text.contains("parser"))
+        }
+    }
+}

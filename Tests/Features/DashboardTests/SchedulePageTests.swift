@@ -1,0 +1,50 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Does this schedule work?", .serialized, .timeLimit(.minutes(30)))
+struct SchedulePageTests {
+    @Test("A schedule whose 26 runs have failed looks broken, also without its jobs, until a run succeeds")
+    func broken() async throws {
+        let isFixed = ObservedValue(false)
+        let definition = Work.definition(Recorder()) { work, _ in
+            if isFixed.value { return work.text }
+            throw JobFailure(.permanent, code: "disk-full", message: "no room")
+        }
+        let settings = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
+        try await HTTPFleet.use(definitions: [definition], settings: settings) { web in
+            let store = web.fleet.store
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.open("/schedules", showing: "There are no schedules")
+                let form = ["schedule": "backup", "every": "0 0 1", "type": Work.type.name, "payload": #"{"text":"a"}"#]
+                for (name, text) in form { try await visitor.fill(name, text) }
+                try await visitor.dismiss(after: "Add", "The schedule is not valid")
+                try await visitor.fill("every", "@yearly")
+                try await visitor.act("Add", "The schedule was set")
+
+                for number in 1...26 { _ = try await store.runSchedule("backup", id: "r\(number)") }
+                try await eventually("26 failures") { try await store.schedule(named: "backup")?.failures == 26 }
+                try await visitor.open("/schedules", showing: "26 of 26 failed")
+                try await visitor.sees("failing", in: "tbody .bad")
+                #expect(try await visitor.value("document.querySelectorAll('.marks .bad').length") == "10")
+                try await visitor.open(
+                    visitor.value("$('tbody [href^=\"/runs\"]').getAttribute('href')"), showing: "cron/backup/run-r26")
+                let answer = try await web.get("/v1/schedules/backup").json
+                #expect(answer["state"]?.string == "failing" && answer["runs"]?[0]?["code"]?.string == "disk-full")
+
+                try await store.pool.script("delete from gaia.job; update gaia.cron_result set check_at = now()")
+                try await visitor.open("/schedules?name=backup", showing: "Its jobs were deleted")
+                try await visitor.sees("26 of 26 failed")
+                try await visitor.sees("disk-full")
+
+                isFixed.update { $0 = true }
+                try await visitor.act("Run now", "was created")
+                try await visitor.sees("26 of 27 failed")
+                #expect(try await visitor.value("$('h1').textContent") == "backup")
+            }
+        }
+    }
+}
