@@ -2,7 +2,8 @@
 """A pull worker for the subsystem demo. It needs GAIA_URL and GAIA_TOKEN; see docs/pull-workers.md."""
 import concurrent.futures, http.client, json, os, socket, sys, time, urllib.request, uuid
 
-def handle(job):  # Your code. Nothing interrupts it. A long job must send progress, and stop if the response says so.
+def handle(job, log):  # Your code. Nothing interrupts it. A long job must send progress, and stop if the response says so.
+    log(f"greeting in attempt {job['attempt']}")
     return {"greeting": f"Hello, {job['payload']['name']}!"}
 
 def post(path, **body):  # Repeats a request until it is answered. Returns {} if the lease or the job is lost.
@@ -28,7 +29,8 @@ while (status := send("renew").get("status")) != "draining":
     if not status:  # The lease has ended.
         me = post("", **profile, previous=me["worker"])
     for job in send("claim?wait=5", request=str(uuid.uuid4())).get("jobs", []):
-        work, claim = threads.submit(handle, job), {"id": job["id"], "token": job["token"]}
+        claim = {"id": job["id"], "token": job["token"], "log": [], "log_offset": 0}  # The log goes with the outcome.
+        work = threads.submit(handle, job, claim["log"].append)
         while not concurrent.futures.wait([work], timeout=me["heartbeat_ms"] / 1000).done:
             send("renew")
         if work.exception():  # Leave out "kind" if another attempt can help.

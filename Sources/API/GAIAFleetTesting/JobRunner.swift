@@ -60,7 +60,7 @@ public struct JobRunner: Sendable {
         let workflows = RecordedWorkflows(upstream: upstream)
         let course = try await run(job, workflows, crashes: crashes, script: script)
         return JobRun(
-            state: course.result.state, attempts: course.attempts, progress: course.progress,
+            state: course.result.state, attempts: course.attempts, progress: course.progress, logs: course.logs,
             enqueued: workflows.enqueued, steps: course.steps.recorded, skippedTime: course.steps.now,
             result: course.result)
     }
@@ -68,6 +68,7 @@ public struct JobRunner: Sendable {
     struct Course: Sendable {
         let attempts: [Settlement]
         let progress: [JobProgress]
+        let logs: [[JobLogLine]]
         let steps: InMemorySteps
         /// Its state is `scheduled` if the job would wait for ever.
         let result: JobResult
@@ -81,6 +82,7 @@ public struct JobRunner: Sendable {
         let policy = definition.retry.applied(to: job, ageMax: RetryPolicy.ageDefault)
         let timeout = timeout ?? definition.timeout
         let progress = Shared<[JobProgress]>([])
+        var logs: [[JobLogLine]] = []
         let memory = Shared(
             InMemorySteps(job, isRepeatable: prepared.isRepeatable, crashes: crashes, script: script, callers: callers))
         var ledger: InMemorySteps { memory.value.withLock { $0 } }
@@ -101,16 +103,19 @@ public struct JobRunner: Sendable {
         attempts: for token in Int64(1)... {
             memory.value.withLock { $0.token = token }
             let steps = AttemptLedger.steps(in: memory, token: token)
+            let log = Shared(AttemptLog())
             let context = JobContext(
                 type: job.type, key: job.key, attempt: attempt, token: token,
                 subject: job.subject, traceparent: job.traceparent, run: job.run, locks: locks, limits: limits,
                 workflows: workflows,
                 steps: steps,
-                report: { report in progress.value.withLock { $0.append(report) } })
+                report: { report in progress.value.withLock { $0.append(report) } },
+                withLog: { change in log.value.withLock { change(&$0) } })
             let began = ContinuousClock.now
             var outcome = try await call(prepared, context, steps, timeout: timeout, remaining: remaining)
             let took = ContinuousClock.now - began
             worked += took
+            logs.append(log.value.withLock { $0.unwritten })
             if ledger.token != token {
                 guard let failure = Self.failure(afterCrashOf: prepared, in: ledger.started) else { continue }
                 outcome = .failed(failure)
@@ -147,7 +152,8 @@ public struct JobRunner: Sendable {
         let result = JobResult(
             identity: job.identity, type: job.type.name, state: last.state, attempt: attempt, finishedAt: "",
             output: output, error: last.failure?.document(attempt: attempt, worker: "test"))
-        return Course(attempts: settlements, progress: progress.value.withLock { $0 }, steps: ledger, result: result)
+        return Course(
+            attempts: settlements, progress: progress.value.withLock { $0 }, logs: logs, steps: ledger, result: result)
     }
 
     /// Nil if the job runs again.
@@ -245,6 +251,8 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     public let attempts: [Settlement]
     /// All progress that the handler reported.
     public let progress: [JobProgress]
+    /// For each call of the handler, the lines that it logged with `context.log`. As in the fleet, the middle of a long log is left out.
+    public let logs: [[JobLogLine]]
     /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
     public let enqueued: [EnqueuedJob]
     /// Its steps and waits, in the order in which they were first written.

@@ -4,6 +4,7 @@ import Glibc
 final class OutputReader {
     let descriptor: Int32
     private let bytesMax: Int
+    private let observer: OutputObserver?
     /// Whether pieces are passed on one by one, on request.
     private var isStream: Bool
     private(set) var captured = CapturedOutput()
@@ -22,11 +23,11 @@ final class OutputReader {
     private static let readsMax = 4
 
     /// - Parameter descriptor: a non-blocking descriptor, which the reader closes.
-    init(_ descriptor: Int32, _ plan: OutputPlan) {
+    init(_ descriptor: Int32, _ plan: OutputPlan, _ observer: OutputObserver?) {
         self.descriptor = descriptor
         switch plan {
-        case .capture(let bytesMax): (self.bytesMax, isStream) = (bytesMax, false)
-        case .stream: (bytesMax, isStream) = (0, true)
+        case .capture(let bytesMax): (self.bytesMax, isStream, self.observer) = (bytesMax, false, observer)
+        case .stream: (bytesMax, isStream, self.observer) = (0, true, nil)
         }
     }
 
@@ -81,6 +82,7 @@ final class OutputReader {
             self.puller = nil
             return puller.resume(returning: Array(bytes))
         }
+        observer?(bytes)
         let room = bytesMax - captured.bytes.count
         if room > 0 { captured.bytes += bytes.prefix(room) }
     }

@@ -11,6 +11,8 @@ package struct ProcessCommand: Sendable {
     package var input: [UInt8]?
     package var output: OutputPlan
     package var error: OutputPlan
+    /// Called with each piece of an output that is captured, also after its limit. It must not wait: all runs share its thread.
+    package var onOutput, onError: OutputObserver?
     /// A socket for both standard input and standard output, instead of `input` and `output`.
     package var channel: InheritedSocket?
     /// The time until it gets SIGTERM.
@@ -54,6 +56,8 @@ package struct ProcessCommand: Sendable {
     /// The longest argument or variable (`NAME=value`) that Linux accepts, in bytes without the closing NUL.
     package static let textBytesMax = (128 << 10) - 1
 }
+
+package typealias OutputObserver = @Sendable (UnsafeRawBufferPointer) -> Void
 
 /// What to do with a process's output.
 package enum OutputPlan: Sendable {

@@ -17,8 +17,8 @@ final class Run {
         start = .now
         stages = RunStages(
             start: start, timeout: command.timeout, grace: command.grace, cancellationGrace: command.cancellationGrace)
-        output = OutputReader(request.output, command.output)
-        error = OutputReader(request.error, command.error)
+        output = OutputReader(request.output, command.output, command.onOutput)
+        error = OutputReader(request.error, command.error, command.onError)
         self.promise = promise
     }
 

@@ -10,6 +10,7 @@ package final class HandlerTask: Sendable {
 
     /// Nil until the handler begins.
     let steps = Mutex<AttemptSteps?>(nil)
+    let log = Mutex(AttemptLog())
 
     func set(_ task: Task<Void, Never>) {
         let isCancelled = state.withLock { state in

@@ -67,6 +67,7 @@ public final class Worker: Service {
     let jobMetrics: JobMetrics
     let tracing: WorkerTracing?
     let retryLines = Mutex(LogRateLimiter())
+    let logFailureLines = Mutex(LogRateLimiter())
     let parkingLines = Mutex(LogRateLimiter())
     /// When a picked job of each type was first and last parked.
     let parkingTimes = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
@@ -263,6 +264,7 @@ public final class Worker: Service {
             add { try await self.controlMessages.run() }
             add { await self.followControlMessages() }
             add { await self.reportProgress() }
+            add { await self.keepWritingLogs() }
             add { await self.compareWithLedger() }
             add {
                 // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.

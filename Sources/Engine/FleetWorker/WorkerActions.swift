@@ -121,7 +121,8 @@ extension Worker {
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: workflows,
             steps: steps(of: run),
-            confirm: { [store] in try await store.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) })
+            confirm: { [store] in try await store.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },
+            withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
             return Outcome(output: output, bytesMax: configuration.outputBytesMax)

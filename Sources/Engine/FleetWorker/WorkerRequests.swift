@@ -195,6 +195,9 @@ extension Worker {
     private func complete(_ settledRuns: [SettledRun]) async throws -> [CompletionResult] {
         jobMetrics.completed(settledRuns.count)
         for settled in settledRuns { trace(settled.run)?.ran(settled.settlement, at: settled.ended) }
+        // Before the outcomes, so that whoever sees the end of a job can read its whole log.
+        let logging = settledRuns.lazy.map(\.run).filter(\.hasNewLines)
+        if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
         let answers = try await batchStore.complete(settledRuns.map(\.completion), worker: configuration.name)
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now

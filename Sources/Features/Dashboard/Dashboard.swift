@@ -97,6 +97,7 @@ final class Dashboard: Sendable {
             PageRoute(
                 "/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
+            PageRoute("/job.log", needs: .grant(.view), get: { try await self.pages($0).wholeLog() }),
         ]
     }
 

@@ -61,7 +61,7 @@ package final class JobAPI: WebPart {
         return [jobs, runs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
                 ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
-                ListFailures.self, SignalJob.self, ListSteps.self, ResolveJob.self, RunJobNow.self,
+                ListFailures.self, SignalJob.self, ListSteps.self, ListLog.self, ResolveJob.self, RunJobNow.self,
                 ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,

@@ -7,6 +7,8 @@ import FleetWorker
 import Foundation
 import HTTPTypes
 import Hummingbird
+import Logging
+import PostgresClient
 
 /// Performs the requests of pull workers (docs/pull-workers.md). It keeps no state: each request can go to any process.
 final class PullAPI: WebPart {
@@ -19,10 +21,12 @@ final class PullAPI: WebPart {
     private let configuration: HTTPConfiguration
     private let settings: PullSettings
     private let outcomes: PullOutcomes
+    private let logger: Logger
     private let intakeEnd = AsyncStream.makeStream(of: Never.self)
 
     init(_ context: WebContext) throws {
         (store, leases, configuration) = (context.store, context.reservedStore, context.configuration)
+        logger = context.logger
         settings = try context.settings.settings(PullSettings.self)
         // `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
@@ -207,15 +211,17 @@ final class PullAPI: WebPart {
     // MARK: Progress and outcomes
 
     private func progress(_ body: DocumentFields, _ caller: PullCaller) async throws -> Response {
-        let reports = try body.jobs(of: .progress).map {
-            (claim: $0, fraction: try $1.fraction(), note: try $1.note("note"))
-        }
+        let jobs = try body.jobs(of: .progress)
+        let reports = try jobs.map { (claim: $0, fraction: try $1.fraction(), note: try $1.note("note")) }
+        let unstored = try await storeLogs(of: jobs, caller)
         let answers = try await retryingOnce { try await store.extend(reports, by: caller) }
         for case (let attempt, let progress)? in answers {
             intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
         }
         let receipts = zip(reports, answers).map {
-            Receipt(claim: $0.claim, state: $1 == nil ? nil : .running, cancelReason: $1?.attempt.cancelReason)
+            Receipt(
+                claim: $0.claim, state: $1 == nil ? nil : .running, cancelReason: $1?.attempt.cancelReason,
+                hasLogFailed: unstored.contains($0.claim))
         }
         return try await response(receipts, caller)
     }
@@ -224,7 +230,8 @@ final class PullAPI: WebPart {
         _ verb: PullVerb, _ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall,
         _ outcome: (ClaimID, DocumentFields) throws -> Outcome
     ) async throws -> Response {
-        let ended = try body.jobs(of: verb).map {
+        let jobs = try body.jobs(of: verb)
+        let ended = try jobs.map {
             try PulledOutcome($0, outcome($0, $1), note: $1.note("note") ?? $1.note("message"))
         }
         let next = try body.json("claim").map {
@@ -232,15 +239,38 @@ final class PullAPI: WebPart {
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
         let shared = next.flatMap { claims.isOnlyChosen($0) ? nil : $0 }
+        let unstored = try await storeLogs(of: jobs, caller)
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
-        let receipts = zip(ended, answers).map { Receipt(claim: $0.claim, state: $1.state) }
+        let receipts = zip(ended, answers).map {
+            Receipt(claim: $0.claim, state: $1.state, hasLogFailed: unstored.contains($0.claim))
+        }
         guard let next else {
             // The worker may wait in another request, and has a free slot now.
             claims.wakeUp.notify()
             return try await response(receipts, caller)
         }
         return Self.response(receipts, claim: try await claim(next, first: first, call))
+    }
+
+    /// Stores the lines that come with a report or an outcome. If the database fails, the rest of the request still counts.
+    ///
+    /// - Returns: the claims whose lines may not be stored.
+    private func storeLogs(of jobs: [(claim: ClaimID, fields: DocumentFields)], _ caller: PullCaller) async throws
+        -> Set<ClaimID>
+    {
+        let writes = try jobs.compactMap { try $1.log(of: $0) }
+        for range in LogWrite.statements(for: writes) {
+            do { try await store.write(writes[range], by: caller.owner, after: caller.check()) } catch {
+                // The rest of the request gets this refusal too, unless it repeats an outcome.
+                if PullRefusal(error) != nil { return [] }
+                let open = writes[range.lowerBound...].map(\.claim)
+                let cause = (error as? PostgresError)?.message ?? "\(error)"
+                logger.warning("the logs of \(open.count) jobs, such as \(open[0].identity), were not stored: \(cause)")
+                return Set(open)
+            }
+        }
+        return []
     }
 
     private func output(of claim: ClaimID, _ job: DocumentFields) throws -> String {
@@ -259,6 +289,7 @@ final class PullAPI: WebPart {
         /// Nil if the claim is stale.
         let state: JobState?
         var cancelReason: String?
+        let hasLogFailed: Bool
 
         var document: String {
             var json = JSONWriter()
@@ -266,6 +297,7 @@ final class PullAPI: WebPart {
             json.member("id", claim.identity.description)
             json.member("state", state?.rawValue ?? "stale")
             if let cancelReason { json.member("cancel", cancelReason) }
+            if hasLogFailed { json.member("log_failed", json: "true") }
             json.endObject()
             return json.text
         }

@@ -17,7 +17,7 @@ package enum PullVerb: String, Sendable, CaseIterable {
         }
     }
 
-    /// The members of each of its jobs, besides `id` and `token`.
+    /// The members of each of its jobs, besides `id`, `token`, `log` and `log_offset`.
     var jobMembers: [String] {
         switch self {
         case .progress: ["fraction", "note"]
@@ -38,6 +38,8 @@ package enum PullLimit {
     package static let note = JobFailure.messageCharactersMax
     /// Up to a week.
     package static let milliseconds = 0...604_800_000
+    /// How many lines an attempt can have logged before a request.
+    package static let logOffset = 0...1_000_000_000
     /// The longest name, in Unicode code points.
     package static let name = 100
 
@@ -107,7 +109,7 @@ extension DocumentFields {
     /// The member `jobs`: the claims that a request is about, each with its other members.
     func jobs(of verb: PullVerb) throws -> [(claim: ClaimID, fields: DocumentFields)] {
         var seen: Set<JobIdentity> = []
-        let (what, known) = ("a job in '\(verb.rawValue)'", ["id", "token"] + verb.jobMembers)
+        let (what, known) = ("a job in '\(verb.rawValue)'", ["id", "token", "log", "log_offset"] + verb.jobMembers)
         return try required("jobs", list).map { json in
             let job = try DocumentFields(json, of: what, known: known)
             let claim = try job.claim()
@@ -127,6 +129,33 @@ extension DocumentFields {
             throw InvalidJobDocument("'id' must be SUBSYSTEM/KEY, as the claim returned it")
         }
         return ClaimID(identity, token: Int64(try required("token") { try integer($0, 1...1 << 53) }))
+    }
+
+    /// The members `log` and `log_offset`; nil if they have no lines.
+    func log(of claim: ClaimID) throws -> LogWrite? {
+        let offset = try integer("log_offset", PullLimit.logOffset)
+        guard let json = json("log") else {
+            if offset == nil { return nil }
+            throw InvalidJobDocument("'log_offset' needs the member 'log'")
+        }
+        guard let entries = json.elements else { throw InvalidJobDocument("'log' must be a list of lines") }
+        var log = AttemptLog(after: offset ?? 0)
+        for entry in entries {
+            if let text = entry.string {
+                log.append(text, level: .info)
+                continue
+            }
+            let line = try DocumentFields(entry, of: "a line in 'log' that is not a string", known: ["text", "level"])
+            guard let level = JobLogLine.Level(rawValue: try line.string("level") ?? "info") else {
+                let levels = JobLogLine.Level.allCases.map(\.rawValue).joined(separator: ", ")
+                throw InvalidJobDocument("the 'level' of a line in 'log' must be one of \(levels)")
+            }
+            guard let text = line.json("text")?.string else {
+                throw InvalidJobDocument("a line in 'log' needs a string as its 'text'")
+            }
+            log.append(text, level: level)
+        }
+        return LogWrite(log, of: claim, continues: offset == nil)
     }
 
     /// A job in `fail`.

@@ -10,7 +10,8 @@ struct JobCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "job", abstract: "Find, show, explain, cancel, signal, resolve, replay or republish jobs.",
         subcommands: [
-            List.self, Show.self, Steps.self, Explain.self, Tree.self, Cancel.self, Signal.self, Resolve.self,
+            List.self, Show.self, Steps.self, Logs.self, Explain.self, Tree.self, Cancel.self, Signal.self,
+            Resolve.self,
             Replay.self, RunNow.self, Republish.self,
         ])
 

@@ -92,6 +92,11 @@ package struct ProcessSubsystem: Subsystem {
         let stderr = try await sink(parameters.stderrFile, context)
         if let stdout { command.output = .stream { try await stdout.write($0) } }
         if let stderr { command.error = .stream { try await stderr.write($0) } }
+        // A job keeps secrets out of the ledger with a file, or with `output_bytes` of 0. Its log must not have them either.
+        let lines = (output: OutputLines(.stdout, context), error: OutputLines(.stderr, context))
+        if case .capture(1...) = command.output { command.onOutput = { lines.output.take($0) } }
+        if case .capture(1...) = command.error { command.onError = { lines.error.take($0) } }
+        defer { for output in [lines.output, lines.error] { output.finish() } }
         return try await metrics.measuring {
             let end: ProcessEnd
             do {

@@ -89,7 +89,8 @@ package struct RunParameters: JobParameters {
             "grace_ms": .integer(
                 description: "time from SIGTERM to SIGKILL; \(graceMillisecondsDefault) when absent", min: 0,
                 max: millisecondsMax),
-            "output_bytes": .integer(description: "how many bytes of stdout and of stderr to keep", min: 0),
+            "output_bytes": .integer(
+                description: "how many bytes of stdout and of stderr to keep; with 0, the log has none either", min: 0),
             "stdout_file": .string(
                 description: "a file under a root for the whole standard output, such as data:report.csv"),
             "stderr_file": .string(description: "the same for standard error"),

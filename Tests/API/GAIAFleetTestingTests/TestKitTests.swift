@@ -18,6 +18,7 @@ private struct Script: JobWithOutput {
         let retry = RetryPolicy(backoff: .fixed(.milliseconds(1)), attemptsMax: 3)
         return JobDefinition(Script.self, retry: retry, timeout: timeout) { (script, context) -> String in
             context.progress(0.5)
+            context.log("attempt \(context.attempt)")
             switch script.name {
             case "flaky" where context.attempt < 3, "broken", "unsafe": throw Broken()
             case "permanent": throw JobFailure(.permanent, code: "test.permanent", message: "no")
@@ -30,6 +31,14 @@ private struct Script: JobWithOutput {
             }
             return "attempt \(context.attempt), token \(context.token)"
         }
+    }
+}
+
+@Suite("Logs in the test kit") struct RunnerLogTests {
+    @Test("A run has the lines of each attempt")
+    func lines() async throws {
+        let run = try await JobRunner([Script.definition()]).run(Script(name: "flaky"))
+        #expect(run.logs.map { $0.map(\.text) } == [["attempt 1"], ["attempt 2"], ["attempt 3"]])
     }
 }
 

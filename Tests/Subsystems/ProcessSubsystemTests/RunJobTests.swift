@@ -3,6 +3,7 @@ import Foundation
 import ProcessRunner
 import ProcessSubsystem
 import RootedFiles
+import Synchronization
 import TestSupport
 import Testing
 
@@ -14,6 +15,15 @@ private struct ProcessFixture: ~Copyable {
     let directory: String
     private let threads = FileThreads(named: "test", count: 1)
     private let roots: FileRoots
+    let log = Log()
+
+    final class Log: Sendable {
+        let value = Mutex(AttemptLog())
+
+        func take() -> [String] {
+            value.withLock { exchange(&$0, with: AttemptLog()) }.unwritten.map { "\($0.level) \($0.text)" }
+        }
+    }
 
     init(in parent: String) throws {
         directory = "\(parent)gaia-process-\(UUID().uuidString)"
@@ -38,7 +48,8 @@ private struct ProcessFixture: ~Copyable {
         change(&settings)
         let subsystem = try ProcessSubsystem(settings, roots: roots, threads: threads)
         let context = JobContext(
-            type: RunParameters.type, key: "order-17", attempt: 2, token: 9, subject: nil, traceparent: nil)
+            type: RunParameters.type, key: "order-17", attempt: 2, token: 9, subject: nil, traceparent: nil,
+            withLog: { [log] change in log.value.withLock { change(&$0) } })
         let result: Result<String, any Error>
         do {
             let type = once ? RunParameters.onceType : RunParameters.type
@@ -215,6 +226,19 @@ struct RunJobTests {
                 shell("head -c 50000000 /dev/zero | tr '\\\\0' a", #","output_bytes":1000"#))
             #expect(output.stdout.text?.utf8.count == 1_000)
             #expect(output.stdout.bytes == 50_000_000 && output.stdout.truncated)
+        }
+    }
+
+    @Test("Output becomes lines of the log, unless the job keeps it out of the ledger")
+    func log() async throws {
+        try await ProcessFixture.use { fixture in
+            _ = try await fixture.failure(shell(#"printf 'a\r\n\n\000\377\nb'; printf c; exit 3"#))
+            #expect(fixture.log.take() == ["stdout a", "stdout ", "stdout \u{FFFD}\u{FFFD}", "stdout bc"])
+            _ = try await fixture.run(shell("seq 100000 >&2", #","output_bytes":10"#))
+            #expect(fixture.log.take() == (Array(1...200) + Array(99_701...100_000)).map { "stderr \($0)" })
+            _ = try await fixture.run(shell("echo secret; echo note >&2", #","stdout_file":"data:work/out""#))
+            _ = try await fixture.run(shell("echo secret; echo secret >&2", #","output_bytes":0"#))
+            #expect(fixture.log.take() == ["stderr note"])
         }
     }
 

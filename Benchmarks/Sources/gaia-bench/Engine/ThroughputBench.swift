@@ -16,7 +16,7 @@ struct ThroughputBench: Benchmark {
             is confirmed before its delivery is acknowledged. The time runs from the first publish to the last result. With \
             --backlog, it starts with the worker processes. The steady rate leaves out the first 5 % of the jobs.
 
-            Each round measures all combinations of --workers, --types and --finished, and compares them with the first.
+            Each round measures all combinations of --workers, --types, --finished and --with, and compares them with the first.
             """)
 
     @Option(help: "The number of jobs in each measurement.")
@@ -29,6 +29,8 @@ struct ThroughputBench: Benchmark {
         parsing: .upToNextOption,
         help: "The numbers of finished jobs at the start, each in its own ledger. The dispatcher removes half of them.")
     var finished = [0]
+    @Option(parsing: .upToNextOption, help: "What the jobs have: nothing, one of 10,000 subjects, or ten log lines.")
+    var with = [Extra.nothing]
     @Option(help: "The number of jobs that a worker runs at once.")
     var slots = 1_000
     @Option(help: "The number of rounds.")
@@ -39,10 +41,15 @@ struct ThroughputBench: Benchmark {
     var management = false
     @OptionGroup var output: OutputOptions
 
+    enum Extra: String, ExpressibleByArgument, CaseIterable {
+        case nothing, subject, log
+    }
+
     private struct Case {
         let lab: Lab
         let workers: Int
         let types: Int?
+        let extra: Extra
         let name: String
     }
 
@@ -70,14 +77,17 @@ struct ThroughputBench: Benchmark {
             try await noteSize(of: lab, size, "before")
             for count in workers {
                 for types in types.isEmpty ? [nil] : types.map(Optional.some) {
-                    let parts = [
-                        "\(count) workers", types.map { "\($0) types" },
-                        finished == [0] ? nil : "\(Terminal.grouped(size)) finished",
-                    ]
-                    cases.append(
-                        Case(
-                            lab: lab, workers: count, types: types,
-                            name: parts.compactMap(\.self).joined(separator: ", ")))
+                    for extra in with {
+                        let parts = [
+                            "\(count) workers", types.map { "\($0) types" },
+                            finished == [0] ? nil : "\(Terminal.grouped(size)) finished",
+                            extra == .nothing ? nil : "with \(extra)",
+                        ]
+                        cases.append(
+                            Case(
+                                lab: lab, workers: count, types: types, extra: extra,
+                                name: parts.compactMap(\.self).joined(separator: ", ")))
+                    }
                 }
             }
         }
@@ -89,7 +99,11 @@ struct ThroughputBench: Benchmark {
     private func measure(_ one: Case, keys: String, isOnly: Bool) async throws {
         let (lab, report, name) = (one.lab, one.lab.report, one.name)
         var load = Load(count: jobs, keys: keys)
-        if let types = one.types { load.kinds = ManyTypesWorker.types.prefix(types).map { JobKind($0, "{}") } }
+        load.kinds = (one.types.map { Array(ManyTypesWorker.types.prefix($0)) } ?? [NoopParameters.type]).map { type in
+            var kind = JobKind(type, one.extra == .log ? #"{"lines":10}"# : "{}")
+            kind.subjects = one.extra == .subject ? 10_000 : 0
+            return kind
+        }
         var names: [String] = []
         func launch() throws -> [String] {
             names = try lab.launch("worker", count: one.workers, program: one.types == nil ? "gaia" : "gaia-bench")

@@ -8,6 +8,8 @@ import FleetModel
 struct JobKind: Sendable {
     let type: JobType
     let payload: @Sendable (Int) -> String
+    /// How many subjects its jobs have, in turn.
+    var subjects = 0
 
     static let noop = JobKind(NoopParameters.type, "{}")
 
@@ -16,7 +18,9 @@ struct JobKind: Sendable {
     init(_ type: JobType, _ payload: String) { self.init(type) { _ in payload } }
 
     func job(_ keys: String, _ number: Int) -> Job {
-        Job(type: type, key: "\(keys)\(number)", payload: Array(payload(number).utf8))
+        Job(
+            type: type, key: "\(keys)\(number)", payload: Array(payload(number).utf8),
+            subject: subjects == 0 ? nil : "customer-\(number % subjects)")
     }
 }
 

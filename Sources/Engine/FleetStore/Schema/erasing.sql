@@ -122,10 +122,11 @@ end $$;
 create or replace trigger job_attempt before update of output, progress on gaia.job
 for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
 
--- Removes the texts of an erased job from its steps, its signals and the steps that have called it.
+-- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
 create or replace function gaia.erase_steps(j gaia.job) returns void
 language plpgsql as $$
 begin
+    delete from gaia.job_log where key = j.key and subsystem = j.subsystem;
     update gaia.step set state = 'erased', output = null
     where key = j.key and subsystem = j.subsystem and state = 'succeeded' and output <> 'null';
     update gaia.step set output = gaia.erased_output(state, output)

@@ -366,6 +366,19 @@ begin
 end $$;
 revoke execute on function gaia.free_keys from public;
 
+-- The next job with this key must not get the old log. It runs once for a statement, since retention deletes thousands of jobs at a time.
+create or replace function gaia.delete_logs() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    delete from gaia.job_log
+    where ctid = any (array(
+        select l.ctid from gone g, lateral (select ctid from gaia.job_log where key = g.key and subsystem = g.subsystem offset 0) l));
+    return null;
+end $$;
+create or replace trigger job_logs after delete on gaia.job referencing old table as gone
+for each statement execute function gaia.delete_logs();
+revoke execute on function gaia.delete_logs from public;
+
 -- The subsystems that have queues.
 create or replace view gaia.known_subsystem as select name, mode from gaia.subsystem where since is not null;
 

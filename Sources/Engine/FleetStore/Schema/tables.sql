@@ -693,6 +693,22 @@ create table gaia.step (
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
 create index step_child on gaia.step (child_key) where child_key is not null;
 
+-- What the attempts of a job have logged: see Queries/logs.sql.
+create table gaia.job_log (
+    subsystem text not null,
+    key text not null,
+    -- Counts the lines of all attempts, also those that were left out.
+    number bigint not null,
+    -- The claim that wrote it, and its number among the lines of that claim.
+    token bigint not null,
+    line bigint not null,
+    at timestamptz not null,
+    attempt integer not null,
+    level text not null,
+    text text not null,
+    primary key (key, subsystem, number)
+) with (autovacuum_vacuum_scale_factor = 0.02);
+
 -- A signal stays after it was read, so that a repeat is recognised. Its job need not exist.
 create table gaia.signal (
     subsystem text not null,

@@ -20,7 +20,7 @@ extension DashboardPages {
         )
     }
 
-    private func record() async throws -> JobRecord {
+    func record() async throws -> JobRecord {
         let job = try identity()
         guard let record = try await store.job(job.key, subsystem: job.subsystem).first else { throw missing }
         return record
@@ -48,6 +48,7 @@ extension DashboardPages {
         let isLarge =
             (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
         let signals = try await signalForms(record)
+        let log = try await log(of: record)
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state
         return WebPage(
@@ -57,7 +58,7 @@ extension DashboardPages {
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
                 \(stepList)\(if: job.state == .discarded && isOperator, replayFromStep(record))\(unreadSignals(of: record))
-                \(signals)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
+                \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
                 \(HTML.section("Details", details(record)))</div></div>

@@ -19,6 +19,8 @@ extension CodingSession {
     private static let sessionsMax = 100
 
     private static let idSchema = JSONSchema.string(description: "the task's id, from next_task")
+    private static let logSchema = JSONSchema.string(
+        description: "lines for the task's log, such as the output of tests; people read them, so no secrets")
     private static let waitSchema = JSONSchema.integer(
         description: "how long to wait; \(waitSecondsDefault) when absent", min: 0, max: waitSeconds.upperBound)
 
@@ -60,6 +62,9 @@ extension CodingSession {
         async throws -> String
     {
         let id = try arguments.text("id")
+        var members = members
+        let lines = try arguments.text("log").split(whereSeparator: \.isNewline)
+        if !lines.isEmpty { members["log"] = .array(lines.map { .string(String($0)) }) }
         return "Saved. The state of \(id) is: \(try await update(task: id, verb, members))."
     }
 
@@ -81,7 +86,7 @@ extension CodingSession {
                 session gets the task and your notes.
                 """,
             parameters: [
-                "id": Self.idSchema,
+                "id": Self.idSchema, "log": Self.logSchema,
                 "note": .string(description: "what is done, and what is left", lengthMax: PullLimit.note),
                 "percent": .integer(description: "how much is done", min: 0, max: 100),
             ], required: ["id", "note"]
@@ -96,7 +101,8 @@ extension CodingSession {
         MCPTool(
             name: "finish_task", description: "Finish your task, as a success or a failure.",
             parameters: [
-                "id": Self.idSchema, "summary": .string(description: "what you did, or what went wrong"),
+                "id": Self.idSchema, "log": Self.logSchema,
+                "summary": .string(description: "what you did, or what went wrong"),
                 "outcome": .string(
                     description: "a failed task is tried again while it has attempts left; an impossible one is not",
                     values: ["succeeded", "failed", "impossible"]),

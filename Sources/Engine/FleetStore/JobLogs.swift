@@ -1,0 +1,121 @@
+import FleetModel
+import PostgresClient
+
+/// New lines of one attempt.
+package struct LogWrite: Sendable {
+    package let claim: ClaimID
+    package let lines: [JobLogLine]
+    /// Whether their numbers count from the last stored line. Then a repeated write stores them again.
+    let continues: Bool
+
+    /// Lines that one statement carries, about.
+    private static let statementLines = 2_000
+
+    /// Nil if the log has no new lines.
+    package init?(_ log: AttemptLog, of claim: ClaimID, continues: Bool = false) {
+        if log.isEmpty { return nil }
+        (self.claim, lines, self.continues) = (claim, log.unwritten, continues)
+    }
+
+    package var highest: Int { lines.last?.number ?? 0 }
+
+    /// Splits the writes into ranges that each fit into one statement.
+    package static func statements(for writes: [LogWrite]) -> [Range<Int>] {
+        var (ranges, start, lines) = ([Range<Int>](), 0, 0)
+        for (index, write) in writes.enumerated() {
+            lines += write.lines.count
+            guard lines >= statementLines || index == writes.count - 1 else { continue }
+            ranges.append(start..<index + 1)
+            (start, lines) = (index + 1, 0)
+        }
+        return ranges
+    }
+
+    fileprivate var json: String {
+        let objects = lines.map { line in
+            var json = JSONWriter()
+            json.beginObject()
+            json.member("n", line.number)
+            json.member("ms", line.time)
+            json.member("level", line.level.rawValue)
+            json.member("text", line.text)
+            json.endObject()
+            return json.text
+        }
+        return "[\(objects.joined(separator: ","))]"
+    }
+}
+
+/// A line of a job's log, as the ledger has it.
+package struct StoredLogLine: Codable, Sendable {
+    /// Counts the lines of all attempts.
+    package let number: Int
+    /// How many lines before this one are missing, after the previous line or after the number that was asked for.
+    package let leftOut: Int
+    /// Changes with each run of the handler, also if `attempt` does not.
+    package let token: Int64
+    package let attempt: Int
+    package let at, level, text: String
+
+    enum CodingKeys: String, CodingKey {
+        case number, token, attempt, at, level, text
+        case leftOut = "left_out"
+    }
+
+    /// The text, split at its line breaks and with spaces for tabs. The last part has the rest.
+    package func parts(atMost count: Int = .max) -> [String] {
+        text.utf8.split(separator: UInt8(ascii: "\n"), maxSplits: count - 1, omittingEmptySubsequences: false).map {
+            String(decoding: $0.flatMap { $0 == UInt8(ascii: "\t") ? Array("    ".utf8) : [$0] }, as: UTF8.self)
+        }
+    }
+
+    /// For a terminal or a text file. Further lines of its text are indented, so that they cannot pass for other entries.
+    package var printable: PrintableText {
+        let gap: PrintableText = leftOut == 0 ? "" : "… \(leftOut) \(leftOut == 1 ? "line" : "lines") left out\n"
+        return
+            "\(gap)\(at) attempt \(attempt) \(level): \(parts().map { PrintableText($0) }.joined(separator: "\n    "))"
+    }
+}
+
+extension FleetStore {
+    /// Stores lines of the attempts that an epoch runs, in a transaction that gives up after a few seconds. It ignores the lines of
+    /// claims that have ended, and of erased jobs.
+    ///
+    /// - Parameters:
+    ///   - writes: each job once. See ``LogWrite/statements(for:)``.
+    ///   - check: a statement that fails if the caller cannot act as this worker.
+    package func write(
+        _ writes: ArraySlice<LogWrite>, by owner: WorkerEpoch, after check: (PostgresStatement, [PostgresValue])? = nil
+    ) async throws {
+        let bounds = [
+            AttemptLog.firstLines, AttemptLog.lastLines, AttemptLog.earlierFirstLines, AttemptLog.earlierLastLines,
+        ]
+        var values = owner.values + writes.map(\.claim).values
+        values += [
+            .textArray(writes.map(\.json)), .int64Array(writes.map { Int64($0.highest) }),
+            .boolArray(writes.map(\.continues)),
+        ]
+        values += bounds.map { .int32(Int32($0)) }
+        var statements: [(PostgresStatement, [PostgresValue])] = [(SQL.logLimits, [])]
+        if let check { statements.append(check) }
+        statements += [(SQL.logLock, [.int64(owner.worker)]), (SQL.logWrite, values)]
+        _ = try await pool.pipeline(statements)
+    }
+
+    /// The first and the last lines of a job's log after a number, in order. By default, all.
+    package func log(of job: JobIdentity, after: Int = 0, first: Int = 10_000, last: Int = 0) async throws
+        -> [StoredLogLine]
+    {
+        let rows = try await pool.execute(
+            SQL.logRead,
+            [.text(job.subsystem), .text(job.key), .int64(Int64(after)), .int32(Int32(first)), .int32(Int32(last))])
+        var previous = after
+        return try rows.map { row in
+            let number: Int = try row.get(0)
+            defer { previous = number }
+            return try StoredLogLine(
+                number: number, leftOut: number - previous - 1, token: row.get(1), attempt: row.get(2),
+                at: row.get(3, as: PostgresTimestamp.self).iso8601, level: row.get(4), text: row.get(5))
+        }
+    }
+}

@@ -1,0 +1,46 @@
+import FleetModel
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// One page of the log of a job.
+package struct ListLog: FleetOperation {
+    package struct Answer: Codable, Sendable {
+        package let lines: [StoredLogLine]
+        /// The value of `after` for the lines that follow, now or later.
+        package let next: Int
+        /// Whether further lines are stored already.
+        package let more: Bool
+        /// Whether the job has ended. Then it logs nothing more, unless an operator runs it again.
+        package let ended: Bool
+    }
+
+    package static let endpoint = Endpoint(
+        .get, "/v1/jobs/{subsystem}/{key}/logs", needs: .scoped("read", "view"), numbers: ["after"])
+    private static let linesMax = 500
+    let subsystem, key: String
+    package var after: Int?
+
+    package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
+
+    package func check(in context: OperationContext) throws {
+        if !context.has(.view) { try context.require("read", within: subsystem) }
+    }
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        guard after ?? 0 >= 0 else { throw Problem.badRequest("'after' must be the 'next' of the last answer") }
+        // The job first: if it has ended, its last lines are stored.
+        let record = try await context.existingJob(subsystem, key)
+        if !context.has(.view) { try context.require(Grant("read", record.type)) }
+        guard context.showsContent(of: record) else {
+            try context.require(Grant("read", record.type))
+            throw Problem(
+                .forbidden, "this job is not yours, and its type is hidden; use a token that can read its payload")
+        }
+        let found = try await context.store.log(of: record.identity, after: after ?? 0, first: Self.linesMax + 1)
+        let lines = Array(found.prefix(Self.linesMax))
+        return Answer(
+            lines: lines, next: lines.last?.number ?? after ?? 0, more: found.count > lines.count,
+            ended: JobState(rawValue: record.state)?.isFinal == true)
+    }
+}

@@ -1,0 +1,107 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("What did this job log?", .serialized, .timeLimit(.minutes(30)))
+struct JobLogPageTests {
+    private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
+    private static let hostile = "<img src=x>\u{1B}]0;title\u{7}\u{202E}\0\nforged"
+
+    @Test("The page of a job shows its lines while it runs, and those of each attempt, in Chromium")
+    func page() async throws {
+        let (second, end) = (Gate(), Gate())
+        let definition = Work.definition(Recorder()) { _, context in
+            if context.attempt == 1 {
+                context.log(Self.hostile, level: .error)
+                throw JobFailure(.transient, code: "again", message: "again")
+            }
+            context.log("connecting")
+            try await second.pass()
+            context.log("connected")
+            try await end.pass()
+            for number in 1...5_000 { context.log("row \(number) " + String(repeating: "<", count: 3_000)) }
+            return ""
+        }
+        try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
+            try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            try await eventually("the job to start") { try await web.fleet.job("k") != nil }
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.open("/job?id=test/k", showing: "connecting")
+                for text in ["Attempt 1", "<img src=x>\\u001b", "Attempt 2"] { try await visitor.sees(text, in: ".log") }
+                second.open()
+                try await visitor.sees("connected", in: ".log")
+                #expect(try await web.fleet.job("k")?.state == "running")
+                end.open()
+                try await visitor.sees("row 5000 ", in: ".log")
+                try await visitor.open("/job?id=test/k", showing: "lines are not shown")
+                let whole = try await visitor.value("(await fetch($('[aria-label=Log] a').href)).text()")
+                #expect(whole.contains("row 198 ") && whole.contains("4502 lines left out") && whole.contains("row 4701 "))
+            }
+        }
+    }
+
+    @Test("gaia job logs follows a job to its end, and prints no control characters", arguments: [false, true])
+    func command(overHTTP: Bool) async throws {
+        let end = Gate()
+        let definition = Work.definition(Recorder()) { _, context in
+            context.log(Self.hostile)
+            try await end.pass()
+            context.log("the last line", level: .warning)
+            return ""
+        }
+        try await HTTPFleet.use(definitions: [definition]) { web in
+            let token = try await web.addToken("reader", "read:test")
+            let environment = overHTTP ? ["GAIA_URL": web.url, "GAIA_TOKEN": token] : web.fleet.place.environment
+            try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            try await eventually("a line") { try await web.fleet.store.log(of: Ledger.identity("k")).count == 1 }
+            async let following = Program.run(try Program.gaia, ["job", "logs", "k", "--follow"], environment: environment)
+            let early = try await Program.run(try Program.gaia, ["job", "logs", "k", "--json"], environment: environment)
+            #expect(try JSONValue(Array(early.output.utf8)).array?.count == 1)
+            end.open()
+            let run = try await following
+            #expect(run.status.isSuccess && run.output.contains("attempt 1 warning: the last line"), "\(run.output)")
+            #expect(run.output.contains("\n    forged") && !(run.output + early.output).utf8.contains(0x1B))
+        }
+    }
+
+    @Test("The log of a hidden type needs the grant that reads its payload")
+    func hidden() async throws {
+        let definition = Work.definition(Recorder()) { _, context in
+            context.log("a secret line")
+            return ""
+        }
+        let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }
+        try await HTTPFleet.use(definitions: [definition], settings: settings) { web in
+            try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            _ = try await web.fleet.mailbox.result(of: "k")
+            func read(_ token: String) async throws -> HTTPAnswer {
+                try await web.http.send("GET", web.url + "/v1/jobs/test/k/logs", authorization: "Bearer \(token)")
+            }
+            let viewer = try await web.addToken("viewer", "view")
+            #expect(try await read(viewer).status == 403)
+            #expect(try await read(web.addToken("other", "read:gaia")).status == 403)
+            #expect(try await read(HTTPFleet.jwt("eve", "read:test")).status == 404)
+            let answer = try await read(web.addToken("reader", "read:test")).json
+            #expect(answer["lines"]?[0]?["text"]?.string == "a secret line" && answer["next"]?.int == 1)
+
+            let browser = try await FormClient(http: web.http, site: web.url).signedIn(viewer)
+            let page = try await browser.get("/job?id=test/k")
+            #expect(page.status == 200 && !page.text.contains("secret line"))
+            #expect(try await browser.get("/job.log?id=test/k").status == 403)
+        }
+    }
+
+    @Test("A job succeeds although its log cannot be stored")
+    func refused() async throws {
+        try await TestFleet.use(definitions: [NoopParameters.definition]) { fleet in
+            try await fleet.store.pool.script("alter table gaia.job_log add check (false)")
+            try await fleet.enqueue([Job(type: NoopParameters.type, key: "k", payload: Array(#"{"lines":3}"#.utf8))])
+            try await eventually("the job to end") { try await fleet.job("k")?.state == "succeeded" }
+            #expect(try await fleet.job("k")?.attempt == 1)
+        }
+    }
+}
