@@ -263,7 +263,7 @@ final class PullAPI: WebPart {
         for range in LogWrite.statements(for: writes) {
             do { try await store.write(writes[range], by: caller.owner, after: caller.check()) } catch {
                 // The rest of the request gets this refusal too, unless it repeats an outcome.
-                if PullRefusal(error) != nil { return [] }
+                if (error as? PostgresError).flatMap(PullRefusal.init) != nil { return [] }
                 let open = writes[range.lowerBound...].map(\.claim)
                 let cause = (error as? PostgresError)?.message ?? "\(error)"
                 logger.warning("the logs of \(open.count) jobs, such as \(open[0].identity), were not stored: \(cause)")

@@ -31,7 +31,9 @@ struct JobLogPageTests {
             try await eventually("the job to start") { try await web.fleet.job("k") != nil }
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/job?id=test/k", showing: "connecting")
-                for text in ["Attempt 1", "<img src=x>\\u001b", "Attempt 2"] { try await visitor.sees(text, in: ".log") }
+                for text in ["Attempt 1", "<img src=x>\\u001b", "Attempt 2"] {
+                    try await visitor.sees(text, in: ".log")
+                }
                 second.open()
                 try await visitor.sees("connected", in: ".log")
                 #expect(try await web.fleet.job("k")?.state == "running")
@@ -39,7 +41,8 @@ struct JobLogPageTests {
                 try await visitor.sees("row 5000 ", in: ".log")
                 try await visitor.open("/job?id=test/k", showing: "lines are not shown")
                 let whole = try await visitor.value("(await fetch($('[aria-label=Log] a').href)).text()")
-                #expect(whole.contains("row 198 ") && whole.contains("4502 lines left out") && whole.contains("row 4701 "))
+                #expect(
+                    whole.contains("row 198 ") && whole.contains("4502 lines left out") && whole.contains("row 4701 "))
             }
         }
     }
@@ -58,8 +61,10 @@ struct JobLogPageTests {
             let environment = overHTTP ? ["GAIA_URL": web.url, "GAIA_TOKEN": token] : web.fleet.place.environment
             try await web.fleet.enqueue([try Job(Work(), key: "k")])
             try await eventually("a line") { try await web.fleet.store.log(of: Ledger.identity("k")).count == 1 }
-            async let following = Program.run(try Program.gaia, ["job", "logs", "k", "--follow"], environment: environment)
-            let early = try await Program.run(try Program.gaia, ["job", "logs", "k", "--json"], environment: environment)
+            async let following = Program.run(
+                try Program.gaia, ["job", "logs", "k", "--follow"], environment: environment)
+            let early = try await Program.run(
+                try Program.gaia, ["job", "logs", "k", "--json"], environment: environment)
             #expect(try JSONValue(Array(early.output.utf8)).array?.count == 1)
             end.open()
             let run = try await following

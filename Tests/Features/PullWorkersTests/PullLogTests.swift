@@ -19,11 +19,15 @@ struct PullLogTests {
             let first = #", "log_offset": 0, "log": ["a\u0000\ud83d", {"level": "error", "text": "b"}]"#
             for _ in 1...2 { #expect(try await worker.send("progress", job: job, first).status == 200) }
             #expect(try await other.send("progress", job: job, #", "log": ["forged"]"#).status == 409)
-            for wrong in [#""log": "a""#, #""log": [1]"#, #""log": [{"level": "loud", "text": ""}]"#, #""log_offset": 1"#] {
+            for wrong in [
+                #""log": "a""#, #""log": [1]"#, #""log": [{"level": "loud", "text": ""}]"#, #""log_offset": 1"#,
+            ] {
                 #expect(try await worker.send("complete", job: job, ", " + wrong).status == 422, "\(wrong)")
             }
             let many = (3...1_000).map { "\"\($0)\"" }.joined(separator: ",")
-            for _ in 1...2 { #expect(try await worker.send("complete", job: job, #", "log": [\#(many)]"#).status == 200) }
+            for _ in 1...2 {
+                #expect(try await worker.send("complete", job: job, #", "log": [\#(many)]"#).status == 200)
+            }
             let lines = try await pull.store.log(of: identity)
             #expect(lines.prefix(2).map { "\($0.level) \($0.text)" } == ["info a\u{FFFD}\u{FFFD}", "error b"])
             #expect(lines.dropFirst(2).compactMap { Int($0.text) } == Array(3...200) + Array(701...1_000))

@@ -21,7 +21,9 @@ struct WorkerExampleTests {
             async let run = Program.run("\(folder)/\(file)", [], environment: environment, within: testTimeout)
             try await pull.enqueue("bad", payload: "[]")
             #expect(try await pull.fleet.mailbox.result(of: "bad").outcome == "discarded")
-            if file.hasSuffix(".py") { #expect(try await pull.gaia("job", "logs", "bad").contains("greeting in attempt 1")) }
+            if file.hasSuffix(".py") {
+                #expect(try await pull.gaia("job", "logs", "bad").contains("greeting in attempt 1"))
+            }
             let output = try await pull.gaia(
                 "enqueue", "--type", "demo.greet.v1", "--payload", #"{"name": "Ada"}"#, "--wait")
             #expect(output.contains("Hello, Ada!"))

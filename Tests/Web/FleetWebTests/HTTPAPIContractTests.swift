@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 21), (["workers", "handlers"], 19), (["control"], 16),
+            (["jobs", "schedules", "registry", "service"], 21), (["workers", "handlers"], 19), (["control"], 17),
             (["runs"], 4),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {

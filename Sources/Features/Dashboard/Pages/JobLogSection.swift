@@ -27,7 +27,8 @@ extension DashboardPages {
         let whole = address("/job.log", ["id": self["id"]])
         return .section(
             "Log", aside: "<span>Times in UTC</span><a href='\(whole)'>Whole log as text</a>",
-            "<div class='log' role='group' aria-label='Lines of the log' tabindex='0'><ol>\(for: items, { $0 })</ol></div>")
+            "<div class='log' role='group' aria-label='Lines of the log' tabindex='0'><ol>\(for: items, { $0 })</ol></div>"
+        )
     }
 
     /// The first of these lines that fill this many bytes.
