@@ -163,6 +163,7 @@ package final class Dispatcher: Service {
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
                 ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
                 CancelDuty(store: store),
+                HistoryDuty(store: store),
                 MeasureDuty(store: store, record: record),
             ] + more, record: record, hasBroker: { [publisher] in publisher.isConnected })
         try await withThrowingTaskGroup(of: Part.self) { group in

@@ -50,6 +50,7 @@ final class RetainDuty: Duty {
         nextPage.withLock { $0 = 0 }
         _ = try await store.retainRest(retention, term: term)
         while try await store.retainSignals(retention, term: term) { try await Task.sleep(for: Self.stepPause) }
+        while try await store.retainHistory(term: term) { try await Task.sleep(for: Self.stepPause) }
         return Self.roundPause
     }
 }

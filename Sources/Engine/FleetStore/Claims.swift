@@ -23,8 +23,11 @@ package struct ClaimRequest: Sendable {
     package let attemptsMax: Int
     /// Whether the job can run again if its worker is lost while it runs.
     package let isRepeatable: Bool
+    /// The time in its message, in milliseconds since 1970.
+    package let publishedAt: Int64?
 
-    package init(job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true) {
+    package init(job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil) {
+        self.publishedAt = publishedAt
         self.job = job
         self.payload = payload
         self.attemptsMax = attemptsMax
@@ -71,6 +74,8 @@ package struct Ownership: Sendable, Equatable {
     package let hasSteps: Bool
     /// The run of the stored job. The message may be a repeat that names another.
     package let run: String?
+    /// How long the job has waited for this attempt, if it is the first and that is known.
+    package let wait: Duration?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -80,7 +85,7 @@ package struct Ownership: Sendable, Equatable {
 
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
-        hasSteps: Bool = false, run: String? = nil
+        hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil
     ) {
         self.token = token
         self.attempt = attempt
@@ -90,6 +95,7 @@ package struct Ownership: Sendable, Equatable {
         self.crashes = crashes
         self.hasSteps = hasSteps
         self.run = run
+        self.wait = wait
     }
 }
 
@@ -142,7 +148,8 @@ extension FleetStore {
                 attemptsMax: Int(try row.get(3, as: Int32.self)),
                 remaining: remaining.map { .milliseconds($0) },
                 age: .milliseconds(try row.get(7, as: Int64.self)),
-                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11), run: try row.get(12)))
+                crashes: Int(try row.get(8, as: Int16.self)), hasSteps: try row.get(11), run: try row.get(12),
+                wait: try row.get(13, as: Int64?.self).map { .microseconds($0) }))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.
@@ -218,6 +225,8 @@ extension FleetStore {
             .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
             .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
             .textArray(requests.map { $0.job.run }),
+            .timestampArray(
+                requests.map { $0.publishedAt.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0 * 1_000) } }),
         ]
     }
 }

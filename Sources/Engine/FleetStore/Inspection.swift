@@ -19,6 +19,12 @@ package struct JobRecord: Sendable {
     package let createdAt: String
     package let notBefore: String?
     package let deadlineAt: String?
+    /// When it began to wait for its first attempt, and when that was claimed. A replay starts both again.
+    package let queuedAt, startedAt: String?
+    /// The time between them, or the part of it that is known.
+    package let waited: Duration?
+    /// It came in a message without a publish time, so its time in the broker is unknown.
+    package let lacksPublishTime: Bool
     package let claimedAt: String?
     package let finishedAt: String?
     package let output: String?
@@ -102,6 +108,7 @@ extension FleetStore {
         var records = try rows.map { row in
             let worker = try row.get("worker", as: Int64?.self)
             let workerName = try row.get("worker_name", as: String?.self)
+            let queued = try row.get("queued_at", as: PostgresTimestamp?.self)
             return JobRecord(
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),
                 type: try row.get("type"), state: try row.get("state"),
@@ -112,6 +119,9 @@ extension FleetStore {
                 subject: try row.get("subject"), producer: try row.get("producer"),
                 createdAt: try row.get("created_at", as: PostgresTimestamp.self).iso8601,
                 notBefore: try time(row, "not_before"), deadlineAt: try time(row, "deadline_at"),
+                queuedAt: queued == .distantPast ? nil : queued?.iso8601, startedAt: try time(row, "started_at"),
+                waited: try row.get("wait_us", as: Int64?.self).map { .microseconds($0) },
+                lacksPublishTime: queued == .distantPast,
                 claimedAt: try time(row, "claimed_at"), finishedAt: try time(row, "finished_at"),
                 output: try row.get("output"), errors: try row.get("errors"),
                 progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),

@@ -25,6 +25,8 @@ extension JobRecord {
         json.member("created_at", createdAt)
         add("not_before", notBefore)
         add("deadline_at", deadlineAt)
+        add("queued_at", queuedAt)
+        add("started_at", startedAt)
         add("claimed_at", claimedAt)
         add("finished_at", finishedAt)
         json.member("payload", json: payload)

@@ -40,6 +40,8 @@ package final class Arrival: Sendable {
     let metrics: JobMetrics.OfType
     /// How long it waited in the backlog or the broker's queue; nil if unknown. Queue time compares the clocks of two machines.
     let queued: Duration?
+    /// The time in its message, in milliseconds since 1970.
+    let publishedAt: Int64?
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected
     /// message with the same key.
@@ -74,7 +76,8 @@ package final class Arrival: Sendable {
         job.payload = []
         var delivery = delivery
         delivery.body = []
-        queued = delivery.publishedAt.map { max(.zero, .milliseconds(WallClock.milliseconds - $0)) }
+        publishedAt = delivery.publishedAt
+        queued = publishedAt.map { max(.zero, .milliseconds(WallClock.milliseconds - $0)) }
         self.job = job
         identity = job.identity
         self.payload = payload
@@ -94,7 +97,7 @@ package final class Arrival: Sendable {
         run = try Self.prepare(job, definition)
         payload = String(decoding: job.payload, as: UTF8.self)
         job.payload = []
-        queued = taken.isNew ? taken.age : nil
+        (publishedAt, queued) = (nil, taken.isNew ? taken.age : nil)
         self.job = job
         identity = job.identity
         self.definition = definition
@@ -125,7 +128,7 @@ package final class Arrival: Sendable {
     var claim: ClaimRequest {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: job.attemptsMax ?? definition.retry.attemptsMax,
-            isRepeatable: run.isRepeatable)
+            isRepeatable: run.isRepeatable, publishedAt: publishedAt)
     }
 }
 

@@ -65,6 +65,7 @@ public final class Worker: Service {
     /// What this worker has done since it started.
     package let counters = WorkerCounters()
     let jobMetrics: JobMetrics
+    let history: HistoryRecorder
     let tracing: WorkerTracing?
     let retryLines = Mutex(LogRateLimiter())
     let logFailureLines = Mutex(LogRateLimiter())
@@ -156,6 +157,7 @@ public final class Worker: Service {
             configuration: pooled, logger: logger,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         store = FleetStore(pool: pool)
+        history = HistoryRecorder(store: store, logger: logger)
         liveness = LivenessLock(database: database, lease: configuration.lease, logger: logger)
         locks = LockClient(store: store, database: database, logger: logger)
         workflows = LedgerWorkflows(store: store)
@@ -266,6 +268,7 @@ public final class Worker: Service {
             add { await self.reportProgress() }
             add { await self.keepWritingLogs() }
             add { await self.compareWithLedger() }
+            add { await self.history.run() }
             add {
                 // Returns at a graceful shutdown, or when the group is cancelled because a connection has failed for good.
                 try? await gracefulShutdown()
@@ -298,6 +301,8 @@ public final class Worker: Service {
     private func close() async {
         locks.end()
         limits.end()
+        // A drain that has timed out has no time left.
+        if state.withLock(\.end) != .timedOut { await history.finish() }
         async let consumer: Void = consumer.close()
         async let publisher: Void = publisher.close()
         async let controlMessages: Void = controlMessages.close()

@@ -45,6 +45,8 @@ final class PullAPI: WebPart {
 
     func run() async {
         async let claiming: Void = claims.run()
+        // It is cancelled when this function returns.
+        async let _: Void = outcomes.history.run()
         await intake.run()
         intakeEnd.continuation.finish()
         await claiming
@@ -56,6 +58,7 @@ final class PullAPI: WebPart {
     }
 
     func finish() async {
+        await outcomes.history.finish()
         intake.stop()
         for await _ in intakeEnd.stream {}
     }

@@ -189,7 +189,7 @@ extension PullProfile {
             json, of: "a registration",
             known: [
                 "name", "host", "subsystems", "slots", "kind", "capabilities", "lesson", "hours", "zone", "previous",
-                "continues", "types",
+                "continues", "types", "release",
             ])
         let name = try body.required("name", body.name)
         let types = try body.list("types")?.map { try TypeEntry($0) }
@@ -212,6 +212,7 @@ extension PullProfile {
         slots = try body.integer("slots", PullLimit.jobs) ?? slots
         kind = try body.name("kind") ?? kind
         capabilities = try body.names("capabilities") ?? []
+        release = try body.name("release")
         lesson = try body.name("lesson")
         zone = try body.name("zone") ?? zone
         previous = try body.integer("previous", 1...1 << 53).map { Int64($0) }

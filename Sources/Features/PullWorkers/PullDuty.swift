@@ -17,6 +17,7 @@ final class PullDuty: Duty {
     private let publisher: AMQPPublisher
     private let record: LeadershipRecord
     private let logger: Logger
+    private let history: HistoryRecorder
     private let state = Mutex(State())
     let wakeUp = AsyncSignal()
 
@@ -25,6 +26,7 @@ final class PullDuty: Duty {
 
     init(_ context: DutyContext) {
         (store, publisher, record, logger) = (context.store, context.publisher, context.record, context.logger)
+        history = HistoryRecorder(store: store, logger: logger)
     }
 
     var name: String { "pull" }
@@ -38,6 +40,7 @@ final class PullDuty: Duty {
             record.measured(by: name, [("pull_workers", "Pull workers and sessions that have a lease.", workers)])
             try await store.tidyReceipts(term: term)
         }
+        try await history.send()
         return Self.interval
     }
 
@@ -50,6 +53,7 @@ final class PullDuty: Duty {
                     case .written(let attempt, let settlement, _, _) = try await store.expire(
                         claim, with: failure, term: term)
                 else { continue }
+                history.count(settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
                 logger.notice(
                     "\(settlement.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
                 if settlement.state.isFinal { continue }

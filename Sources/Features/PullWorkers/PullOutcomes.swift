@@ -22,6 +22,7 @@ final class PullOutcomes: Sendable {
     private let store: FleetStore
     private let publisher: AMQPPublisher
     private let intake: PullIntake
+    let history: HistoryRecorder
     private let logger: Logger
     private let slow: Duration
     private let retryAgeMax: Duration
@@ -42,6 +43,7 @@ final class PullOutcomes: Sendable {
     init(_ context: WebContext, _ worker: WorkerSettings, intake: PullIntake) {
         (store, publisher, logger) = (context.store, context.publisher, context.logger)
         (slow, retryAgeMax, self.intake) = (worker.slow, worker.retryAgeMax, intake)
+        history = HistoryRecorder(store: store, logger: logger)
     }
 
     /// - Parameter next: a claim that can share a statement with others.
@@ -109,6 +111,7 @@ final class PullOutcomes: Sendable {
         guard case .written(let attempt, let settlement, let finishedAt, let waiters) = receipt else {
             return nil
         }
+        history.count(settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
         intake.worker?.count(
             settlement, of: attempt.job, as: countedType(attempt.job.type), attempt: attempt.ownership.attempt,
             took: attempt.duration)

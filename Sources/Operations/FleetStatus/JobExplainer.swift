@@ -297,10 +297,19 @@ package struct JobExplainer: Sendable {
     private func timeline(_ record: JobRecord, _ job: JobDiagnostics, steps: [JobExplanation.Event]) -> [JobExplanation
         .Event]
     {
-        var events = [
-            JobExplanation.Event(
-                at: record.createdAt, what: "created\(record.producer.map { " by \(shown($0))" } ?? "")")
-        ]
+        let producer = record.producer.map { " by \(shown($0))" } ?? ""
+        var events: [JobExplanation.Event] =
+            if let at = record.queuedAt, at < record.createdAt {
+                [.init(at: at, what: "published\(producer)")]
+            } else if record.lacksPublishTime {
+                [.init(at: record.createdAt, what: "received; it was published\(producer) without a usable timestamp")]
+            } else {
+                [.init(at: record.createdAt, what: "created\(producer)")]
+            }
+        let wait =
+            record.waited.map { " after \(record.lacksPublishTime ? "at least " : "")\($0) in the queue" }
+            ?? " after an unknown time in the queue"
+        if let at = record.startedAt, at != job.claimedAt { events.append(.init(at: at, what: "first claimed\(wait)")) }
         for error in errors(record) {
             let kind = error["kind"] ?? ""
             let worker = error["worker"].map { $0.isEmpty ? "" : " on \($0)" } ?? ""
@@ -313,7 +322,9 @@ package struct JobExplainer: Sendable {
                     at: error["at"] ?? "",
                     what: "\(subject)\(code): \(error["message"] ?? "")"))
         }
-        if let at = job.claimedAt { events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))")) }
+        if let at = job.claimedAt {
+            events.append(JobExplanation.Event(at: at, what: "claimed\(by(job))\(at == record.startedAt ? wait : "")"))
+        }
         if let (reason, at) = job.cancelRequest, !job.state.isFinal {
             events.append(JobExplanation.Event(at: at, what: "cancelled: \(shown(reason))"))
         }

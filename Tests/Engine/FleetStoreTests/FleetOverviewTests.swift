@@ -50,8 +50,20 @@ struct LatencyCountsTests {
             #expect(abs(quantile - share) / share < 0.05, "\(share): \(quantile)")
         }
         var long = LatencyCounts()
-        long.add(.seconds(5_000))
-        #expect(long.quantile(0.5) == 1_000)
+        long.add(.seconds(400 * 86_400))
+        #expect(long.quantile(0.5) == LatencyCounts.bounds.last)
+    }
+
+    @Test("Jobs that are 30 % slower have a higher median, however long they take", arguments: 2...9)
+    func slower(exponent: Int) throws {
+        let time = Duration.microseconds((0..<exponent).reduce(1) { product, _ in product * 10 })
+        var (before, after) = (LatencyCounts(), LatencyCounts())
+        before.add(time, times: 10)
+        after.add(time * 1.3, times: 10)
+        let (old, new) = (try #require(before.quantile(0.5)), try #require(after.quantile(0.5)))
+        #expect(new > old * 1.15)
+        let (oldMean, newMean) = (try #require(before.mean), try #require(after.mean))
+        #expect(abs(newMean / oldMean - 1.3) < 0.001)
     }
 
     @Test(

@@ -71,7 +71,8 @@ struct LeaseTests {
             try await ledger.pool.script(
                 """
                 update gaia.worker set load = '{"old": {"busy": 1, "slots": 2, "waiting": 0},
-                    "next": {"slots": 4, "more": {}, "counters": {"ended": 1, "failed": 0, "retried": 0, "queued": [], "run": [0, 2]}}}'
+                    "next": {"slots": 4, "more": {}, "counters": {"ended": 1, "failed": 0, "retried": 0,
+                        "queued": {"buckets": [], "seconds": 0}, "run": {"buckets": [513], "seconds": 0.0002}}}}'
                 """)
             let told = try #require(try await ledger.store.workers().first).load
             #expect(told.map(\.name) == ["next", "old"])

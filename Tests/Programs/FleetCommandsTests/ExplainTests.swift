@@ -82,7 +82,7 @@ struct ExplainTests {
             }
             let timeline = try await explain(fleet, "fail").timeline
             #expect(timeline.map(\.at) == timeline.map(\.at).sorted())
-            for word in ["created", "claimed on worker-", "page 4 is gone", "discarded"] {
+            for word in ["published", "claimed on worker-", "in the queue", "page 4 is gone", "discarded"] {
                 #expect(timeline.contains { $0.what.contains(word) }, "\(timeline)")
             }
         }

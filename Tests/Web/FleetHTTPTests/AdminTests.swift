@@ -86,7 +86,7 @@ struct AdminTests {
                     try await page.get("/metrics").text.contains("\ngaia_fleet_scheduled_jobs 0\n")
                 }
                 let metrics = try await page.get("/metrics").text
-                for duty in ["stage", "rescue", "cron", "release", "retain", "compare", "measure", "sweep"] {
+                for duty in ["stage", "rescue", "cron", "release", "retain", "compare", "measure", "sweep", "history"] {
                     #expect(metrics.contains("gaia_dispatcher_duty_age_seconds{duty=\"\(duty)\"}"), "\(duty)")
                 }
                 #expect(metrics.contains("\ngaia_dispatcher_terms_total 1\n"))

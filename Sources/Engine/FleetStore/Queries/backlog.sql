@@ -5,23 +5,24 @@
 -- refused because their options need the mode fair. `SQL.classify` tells about the others.
 -- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
 -- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent,
--- $15 runs, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays
+-- $15 runs, $16 publish times, $17 priorities, $18 groups, $19 whether the group skips, $20 quiet times, $21 longest delays
 with arrived as materialized (
     select a.*, (a.priority <> 0 or a.group_name is not null)
         and not exists (select from gaia.subsystem s where s.name = a.subsystem and s.mode = 'fair' offset 0)
         and not exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) as is_refused
     from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
-        $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[], $16::int4[], $17::text[], $18::bool[], $19::int8[], $20::int8[]
+        $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[], $16::timestamptz[], $17::int4[], $18::text[], $19::bool[],
+        $20::int8[], $21::int8[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms)
+            deadline_ms, repeatable, backoff, urgent, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms)
 ), stored as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
-        deadline, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce, debounce_max)
+        deadline, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce, debounce_max, queued_at)
     select subsystem, key, type, 'queued', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
         subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, urgent, run, priority, group_name,
-        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond'
+        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', gaia.publish_time(published_at)
     from arrived
     where not is_refused
     order by subsystem, key

@@ -11,28 +11,29 @@ with arrived as (
         or gaia.run_cancel_reason(a.run, false) is not null as is_cancelled
     from unnest(
         $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
-        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[], $17::text[]
+        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[], $17::text[], $18::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run)
+            deadline_ms, repeatable, backoff, urgent, run, published_at)
 ), me as (
     select id from gaia.worker where id = $1 and epoch = $2 and state <> 'gone'
 ), taken as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
         correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, run, finished_at,
-        errors)
+        errors, queued_at, started_at)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
         case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
         a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent, a.run,
         case when a.is_cancelled then now() end,
         case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null, a.run))
-            else '[]' end
+            else '[]' end,
+        gaia.publish_time(a.published_at), now()
     from arrived a, me
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-        finished_at, errors) = (
+        finished_at, errors, queued_at, started_at) = (
             select * from gaia.claim_of(
                 j, $1, $2,
                 -- The run of the stored job counts, and not the one that a repeat names.
@@ -49,6 +50,7 @@ with arrived as (
         (extract(epoch from now() - greatest(j.replayed_at, j.due_at, j.created_at)) * 1000)::int8 as age_ms, j.crashes, j.finished_at,
         case when j.state <> 'running' then ((j.errors -> -1) - array['at', 'lost'])::text end as error,
         j.reply_to, j.correlation_id, j.steps > 0 as has_steps, j.run,
+        gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.claimed_at) as wait_us,
         -- xmax is set on a row that was updated.
         j.xmax = 0 as is_new
 ), known as materialized (
@@ -68,7 +70,8 @@ with arrived as (
     order by t.subsystem, t.key, w.reply_to, w.correlation_id
     on conflict do nothing
 )
-select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run from taken;
+select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us
+from taken;
 
 -- name: classify
 -- Finds out why jobs were not claimed. A repeat of a job that runs or waits is parked: its reply queue becomes a waiter, and a

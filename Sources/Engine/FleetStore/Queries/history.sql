@@ -55,7 +55,7 @@ with taken as (
 select count(*) from taken;
 
 -- name: retainHistory
--- Rows stay for twice the longest period that reads them. A release stays while a worker has it, or it would be marked again.
+-- Rows stay for twice the longest period that reads them.
 -- $1 term, $2 at most, of each length
 with now_leading as (
     select from gaia.leader where term = $1
@@ -70,10 +70,6 @@ with now_leading as (
     returning 1
 ), senders as (
     delete from gaia.history_sender where at < now() - interval '7 days' and exists (select from now_leading)
-), releases as (
-    delete from gaia.release r
-    where at < now() - interval '181 days' and exists (select from now_leading)
-      and r.name not in (select release from gaia.worker where release is not null)
 )
 select count(*) from gone;
 

@@ -27,22 +27,29 @@ begin
 end $$;
 revoke execute on function gaia.count_outcome from public;
 
--- Whoever completes an attempt counts its success.
-create or replace trigger job_counted after update of state on gaia.job
+-- Whoever completes an attempt counts its success. The trigger names no column, since an erasure changes the state in another trigger.
+create or replace trigger job_counted after update on gaia.job
 for each row when (
-    case when old.state = 'running' then new.state in ('retrying', 'discarded', 'cancelled', 'indeterminate')
-        else new.finished_at is not null and new.state <> old.state end)
+    case when old.state = 'running' then new.state = 'retrying' or new.finished_at is not null and new.state <> 'succeeded'
+        else new.finished_at is not null and (old.finished_at is null or old.state = 'indeterminate' and new.state <> old.state) end)
 execute function gaia.count_outcome();
 create or replace trigger job_counted_new after insert on gaia.job
 for each row when (new.finished_at is not null and new.state <> 'succeeded') execute function gaia.count_outcome();
 
+-- A subsystem keeps its latest 200 releases.
 create or replace function gaia.note_release() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     insert into gaia.release (subsystem, name) select distinct s, new.release from unnest(new.subsystems) s order by s
     on conflict do nothing;
+    if found then
+        delete from gaia.release
+        where ctid = any (array(
+            select r.ctid from unnest(new.subsystems) s, lateral (
+                select ctid from gaia.release where subsystem = s order by at desc offset 200) r));
+    end if;
     return null;
 end $$;
 revoke execute on function gaia.note_release from public;
-create or replace trigger worker_release after insert on gaia.worker
-for each row when (new.release is not null and new.mode <> 'intake') execute function gaia.note_release();
+create or replace trigger worker_release after insert or update of release on gaia.worker
+for each row when (new.release is not null) execute function gaia.note_release();

@@ -235,6 +235,20 @@ begin
     return (select token from gaia.backlog_clock where subsystem = the_subsystem);
 end $$;
 
+-- The time in a message, which is from the clock of its producer or the broker. One that cannot be right counts as none.
+create or replace function gaia.publish_time(sent timestamptz) returns timestamptz
+language sql stable as $$
+    select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
+$$;
+
+-- For a job's first attempt: how many microseconds the job has waited. Without a publish time, only its time in the ledger is known.
+create or replace function gaia.first_wait(created timestamptz, queued timestamptz, started timestamptz, claimed timestamptz)
+returns bigint
+language sql immutable as $$
+    select case when started = claimed then
+        (date_part('epoch', started - case when isfinite(queued) then queued else nullif(created, started) end) * 1e6)::bigint end
+$$;
+
 -- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
 -- cancel it or its run, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated
 -- without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
@@ -243,7 +257,7 @@ create or replace function gaia.claim_of(
 returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
-    finished_at timestamptz, errors jsonb)
+    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz)
 language sql stable as $$
     select case when has_ended then (free).state when cause = 'cancelled' then cause when cause = 'deadline' then 'discarded'
             when cause = 'step' then 'indeterminate' else 'running' end,
@@ -253,9 +267,12 @@ language sql stable as $$
         me, my_epoch, now(), coalesce(j.due_at, case when j.claimed_at is null then j.not_before end), null::timestamptz,
         null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
         case when has_ended or cause is null then (free).errors
-            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end
+            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end,
+        case when has_started or j.replayed_at is null and j.queued_at is not null then j.queued_at
+            else least(greatest(j.created_at, j.replayed_at, coalesce(j.due_at, j.not_before)), now()) end,
+        case when has_started then j.started_at else now() end
     from (
-        select *, (free).finished_at is not null as has_ended
+        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.replayed_at, '-infinity') as has_started
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
                 case when j.steps_started > 0 then 'step'
@@ -306,7 +323,7 @@ begin
     ), claimed as (
         update gaia.job j
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors) = (
+            finished_at, errors, queued_at, started_at) = (
                 select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
             alone = l.priority = 2000
         from locked l

@@ -125,6 +125,10 @@ create table gaia.job (
     -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
     deadline interval,
     deadline_at timestamptz,
+    -- When it began to wait for its first attempt, and when that was claimed. A replay starts both again. For a job that came as a
+    -- message, the wait begins at the time in the message, or at '-infinity' if it has none: see gaia.publish_time.
+    queued_at timestamptz,
+    started_at timestamptz,
     claimed_at timestamptz,
     -- When an operator ran the job again. Its age counts from then.
     replayed_at timestamptz,
@@ -620,7 +624,6 @@ create table gaia.release (
     at timestamptz not null default now(),
     primary key (subsystem, name)
 );
-create index release_age on gaia.release (at);
 
 -- Workflows: see workflows.sql.
 

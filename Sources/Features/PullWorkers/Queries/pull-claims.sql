@@ -117,7 +117,8 @@ select coalesce(j.state = 'running', false) as is_owned,
         select min(s.name) from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.state = 'started') end as started_step,
     case when j.steps > 0 then exists (
         select from gaia.step s where s.key = n.key and s.subsystem = n.subsystem and s.awaited_by = n.token offset 0)
-        else false end as is_waiting
+        else false end as is_waiting,
+    gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.claimed_at) as wait_us
 from unnest($1::text[], $2::text[], $3::int8[], $4::int8[], $5::int4[], $6::text[])
     with ordinality as n (subsystem, key, token, worker, epoch, verb, number)
 left join lateral (

@@ -213,7 +213,7 @@ begin
     end if;
     update gaia.worker
     set subsystems = wanted.subsystems, slots = wanted.slots, lease_until = now() + lease, renewed_at = now(), types = the_types,
-        types_hash = sha256(convert_to(the_types::text, 'UTF8'))
+        types_hash = sha256(convert_to(the_types::text, 'UTF8')), release = the_profile ->> 'release'
     where id = me.id
     returning * into me;
 

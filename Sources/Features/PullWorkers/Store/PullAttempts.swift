@@ -33,7 +33,8 @@ package struct PulledAttempt: Sendable {
             // A backoff that was damaged by hand must not keep the attempt from ending. The default applies instead.
             backoff: row.get(6, as: String?.self).flatMap { try? Backoff(parsing: $0) })
         ownership = try Ownership(
-            token: claim.token, attempt: row.get(4), attemptsMax: row.get(5), remaining: nil, age: time(12))
+            token: claim.token, attempt: row.get(4), attemptsMax: row.get(5), remaining: nil, age: time(12),
+            wait: row.get("wait_us", as: Int64?.self).map { .microseconds($0) })
         (self.worker, duration) = try (worker, time(13))
         (isRepeatable, mayHaveRun, cancelReason) = try (row.get(7), row.get(14), row.get(15))
         (startedStep, isWaiting) = try (row.get(16), row.get(17))

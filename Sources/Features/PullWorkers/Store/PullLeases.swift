@@ -45,6 +45,8 @@ package struct PullProfile: Sendable, Encodable {
     package var slots = 1
     /// The program, for people.
     package var kind = "worker"
+    /// The version of that program. The history marks each new one.
+    package var release: String?
     package var capabilities: [String] = []
     /// A session's own lesson.
     package var lesson: String?
