@@ -105,6 +105,7 @@ extension FleetStore {
 extension ClaimRequest {
     /// The same request with the stored text of its payload.
     fileprivate func withPayload(_ payload: String) -> ClaimRequest {
-        ClaimRequest(job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt)
+        ClaimRequest(
+            job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt)
     }
 }

@@ -126,7 +126,8 @@ package struct WorkerSettings: SettingGroup {
                 + "because of throttling (429 with Retry-After), limits or postponing handlers."),
         .text(
             "worker.release", \.release, example: "1.4.0",
-            "Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it."),
+            "Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it."
+        ),
         .duration(
             "worker.park_s", \.park, 0...86_400,
             "How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once."

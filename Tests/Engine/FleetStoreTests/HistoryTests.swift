@@ -75,7 +75,9 @@ struct HistoryTests {
             for type in ["test.do.v1", "test.other.v1", "mail.send.v1"] {
                 try await store.addHistory([(type, .seconds(1_800), Self.counts(succeeded: 10))])
             }
-            let expected: [(HistoryPeriod, Int, Int)] = [(.hour, 11, 1), (.day, 12, 1), (.week, 13, 1), (.quarter, 14, 1)]
+            let expected: [(HistoryPeriod, Int, Int)] = [
+                (.hour, 11, 1), (.day, 12, 1), (.week, 13, 1), (.quarter, 14, 1),
+            ]
             for _ in 0..<2 {
                 for (period, current, previous) in expected {
                     let history = try await store.history(of: "test.do.v1", over: period)
@@ -105,7 +107,8 @@ struct HistoryTests {
             try await ledger.store.foldHistory(term: term)
             while try await ledger.store.retainHistory(term: term, atMost: 2) {}
             let statement = PostgresStatement(
-                name: "test-history", sql: "select count(*) from gaia.history where scope = '*' group by step_s order by step_s")
+                name: "test-history",
+                sql: "select count(*) from gaia.history where scope = '*' group by step_s order by step_s")
             #expect(try await ledger.pool.execute(statement).map { try $0.get(0, as: Int.self) } == [1, 2, 3])
         }
     }
@@ -145,7 +148,8 @@ struct HistoryTests {
     func behind() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(
-                "insert into gaia.history_entry (type, cancelled) select 'test.do.v1', 1 from generate_series(1, 10001)")
+                "insert into gaia.history_entry (type, cancelled) select 'test.do.v1', 1 from generate_series(1, 10001)"
+            )
             #expect(try await !ledger.store.history(over: .day).isComplete)
             try await ledger.store.foldHistory(term: try await ledger.store.beginTerm(name: "d"))
             let history = try await ledger.store.history(over: .day)
@@ -168,7 +172,9 @@ struct HistoryTests {
         }
     }
 
-    @Test("The first attempt has waited since the time in the message, a later one has no wait, and a replay starts it again")
+    @Test(
+        "The first attempt has waited since the time in the message, a later one has no wait, and a replay starts it again"
+    )
     func wait() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let (worker, request) = (try await ledger.worker(), Self.request("k", age: .seconds(7_200)))
