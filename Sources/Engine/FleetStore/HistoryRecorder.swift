@@ -60,11 +60,11 @@ package final class HistoryRecorder: Sendable {
         }
     }
 
-    /// Tries for a second to send the rest, also if the task is cancelled.
+    /// Tries for two seconds to send the rest, also if the task is cancelled.
     package func finish() async {
         let sending = Task { try await send() }
         let limit = Task {
-            try await Task.sleep(for: .seconds(1))
+            try await Task.sleep(for: .seconds(2))
             sending.cancel()
         }
         defer { limit.cancel() }

@@ -14,7 +14,8 @@ struct WorkerHistoryTests {
             return work.text
         }
         try await TestFleet.use(workers: 0) { fleet in
-            try await fleet.store.pool.script("insert into gaia.subsystem (name, mode) values ('test', '\(mode)')")
+            try await fleet.store.remember(subsystems: ["test"])
+            try await fleet.store.pool.script("update gaia.subsystem set mode = '\(mode)' where name = 'test'")
             let worker = try await fleet.addWorker([work])
             let published = WallClock.milliseconds - 7_200_000
             for (key, id) in [("good", "first"), ("bad", "second"), ("good", "repeat")] {
