@@ -1,25 +1,45 @@
 import FleetModel
 import PostgresClient
 
-/// Discarded jobs with the same cause.
-package struct DiscardedGroup: Sendable {
-    /// Identifies the cause: a hash of the type, the error's code, and its message without numbers and quoted text.
-    package let fingerprint: String
+/// Discarded jobs with the same cause: type, error code and host. Or a subgroup of them, whose messages are similar.
+package struct DiscardedGroup: Sendable, Equatable {
+    /// Such as `1a2b3c4d5e6f` for a cause, and `1a2b3c4d5e6f-7a8b9c0d` for one of its subgroups.
+    package let name: String
     package let type: String
     /// The kind of the last error, such as "transient".
     package let kind: String
     package let code: String
+    /// Empty if the jobs name none. Like the message, it is part of their content.
+    package let host: String
     /// The latest message.
     package let message: String
     package let count: Int
     package let first: String
     package let last: String
+    /// How many of them were discarded in each of the last 24 hours, the latest last.
+    package let trend: [Int]
+    /// The largest, if they were requested.
+    package var subgroups: [DiscardedGroup] = []
+
+    /// The name of the cause; for a cause, its own.
+    package var cause: String { String(name.prefix(12)) }
+    package var isSubgroup: Bool { name != cause }
+    package var lastHour: Int { trend.last ?? 0 }
+
+    /// The name in a text such as `d-1a2b3c4d5e6f`; nil if the text does not have this form.
+    package static func name(in text: String, after prefix: String = "d-") -> String? {
+        let name = text.dropFirst(prefix.count)
+        let parts = name.utf8.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
+        let isName = [[12], [12, 8]].contains(parts.map(\.count)) && name.allSatisfy("0123456789abcdef-".contains)
+        return text.hasPrefix(prefix) && isName ? String(name) : nil
+    }
 }
 
 /// A discarded job with its last error.
 package struct DiscardedJob: Sendable {
     package let identity: JobIdentity
     package let type: String
+    /// The name of its subgroup.
     package let fingerprint: String
     package let kind: String
     package let code: String
@@ -33,6 +53,7 @@ package struct DiscardedJob: Sendable {
 
 /// Selects discarded jobs.
 package enum DiscardedSelection: Sendable {
+    /// A cause or a subgroup.
     case group(String)
     /// In any subsystem if `subsystem` is nil.
     case job(key: String, subsystem: String?)
@@ -54,25 +75,56 @@ package enum ReplayAnswer: Sendable, Equatable {
 }
 
 extension FleetStore {
-    /// Discarded jobs by cause, the latest first.
+    /// The causes of discarded jobs, the largest first.
     ///
     /// - Parameters:
-    ///   - causesMax: the most causes to choose the latest from; nil for all.
-    ///   - countMax: counts stop here; nil for exact counts.
+    ///   - parent: a type, for only its causes; or the name of a cause, for its subgroups.
+    ///   - subgroupsMax: how many subgroups to read for each.
     package func discardedGroups(
-        only fingerprint: String? = nil, atMost limit: Int = 200, causesMax: Int? = nil, countMax: Int? = nil
+        of parent: String? = nil, offset: Int = 0, atMost limit: Int = 50, subgroupsMax: Int = 0
     ) async throws -> [DiscardedGroup] {
-        try await pool.execute(
-            SQL.discardedGroups,
-            [.limit(limit), .limit(causesMax), .limit(countMax), fingerprint.map { .text($0) } ?? .null]
-        ).map { row in
-            DiscardedGroup(
-                fingerprint: try row.get("fingerprint"), type: try row.get("type"), kind: try row.get("kind"),
-                code: try row.get("code"), message: try row.get("message"),
-                count: Int(try row.get("jobs", as: Int64.self)),
-                first: try row.get("first_at", as: PostgresTimestamp.self).iso8601,
-                last: try row.get("last_at", as: PostgresTimestamp.self).iso8601)
+        func largest(_ parents: [String], _ offset: Int, _ limit: Int) async throws -> [DiscardedGroup] {
+            if parents.isEmpty || limit == 0 { return [] }
+            let rows = try await pool.execute(SQL.largestCauses, [.textArray(parents), .limit(offset), .limit(limit)])
+            return try await discardedGroups(named: rows.map { try $0.get(0) })
         }
+        var groups = try await largest([parent ?? ""], offset, limit)
+        let subgroups = Dictionary(grouping: try await largest(groups.map(\.name), 0, subgroupsMax), by: \.cause)
+        for index in groups.indices { groups[index].subgroups = subgroups[groups[index].name] ?? [] }
+        return groups
+    }
+
+    /// A cause or a subgroup; nil if it has no jobs.
+    package func discardedGroup(_ name: String) async throws -> DiscardedGroup? {
+        try await discardedGroups(named: [name]).first
+    }
+
+    /// The causes with the most jobs in the last hour, the largest first.
+    package func recentCauses(atMost limit: Int) async throws -> [DiscardedGroup] {
+        let names: [String] = try await pool.execute(SQL.recentCauses, [.limit(limit)]).map { try $0.get(0) }
+        return try await discardedGroups(named: names).filter { $0.lastHour > 0 }.sorted { $0.lastHour > $1.lastHour }
+    }
+
+    private func discardedGroups(named names: [String]) async throws -> [DiscardedGroup] {
+        if names.isEmpty { return [] }
+        return try await pool.execute(SQL.discardedGroups, [.textArray(names)]).map { row in
+            let hours = Dictionary(
+                zip(try row.get("ages", as: [Int64].self), try row.get("counts", as: [Int64].self)), uniquingKeysWith: +)
+            return try DiscardedGroup(
+                name: row.get("name"), type: row.get("type"), kind: row.get("kind"), code: row.get("code"),
+                host: row.get("host"), message: row.get("message"), count: row.get("jobs"),
+                first: row.get("first_at", as: PostgresTimestamp.self).iso8601,
+                last: row.get("last_at", as: PostgresTimestamp.self).iso8601,
+                trend: (Int64(0)..<24).reversed().map { Int(hours[$0] ?? 0) })
+        }
+    }
+
+    /// Adds some of the latest changes to the counts of the causes.
+    ///
+    /// - Returns: whether more may be left.
+    package func foldCauses() async throws -> Bool {
+        let changesMax: Int32 = 5_000
+        return try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).only().get(0, as: Int32.self) == changesMax
     }
 
     /// - Parameter time: only jobs that were discarded before this time, so that a loop sees no job twice.

@@ -22,7 +22,8 @@ extension FleetStore {
         for start in stride(from: 1, through: count, by: 1_000) {
             try await pool.execute(SQL.fillDiscarded, [.int64(Int64(start)), .int64(Int64(min(start + 999, count)))])
         }
-        try await pool.script("vacuum analyze gaia.discarded_job")
+        while try await foldCauses() {}
+        try await pool.script("vacuum analyze gaia.discarded_job, gaia.cause_count, gaia.cause_change")
     }
 
     /// Fills the history of these types, as if each had run in every minute.

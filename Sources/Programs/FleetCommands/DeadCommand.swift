@@ -2,15 +2,16 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetStatus
 
 /// `gaia dead`
 struct DeadCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "dead",
-        abstract: "List, replay or drop failed jobs and dead-lettered messages.",
+        abstract: "List, replay or drop discarded jobs and dead-lettered messages.",
         discussion: """
             Both are grouped by cause. Groups that start with d- contain discarded jobs of the ledger. Groups that start \
-            with m- contain messages in gaia.dead and gaia.unroutable. TARGET is a group, an idempotency key, or \
+            with m- contain messages in gaia.dead and gaia.unroutable. TARGET is a group, a subgroup, an idempotency key, or \
             SUBSYSTEM/KEY.
             """,
         subcommands: [List.self, Show.self, Replay.self, Drop.self])
@@ -18,9 +19,19 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List failed jobs and dead-lettered messages by cause, latest first.")
+            abstract: "List discarded jobs and dead-lettered messages by cause, the largest first.",
+            discussion: """
+                A cause is a type, an error code and a host. If its jobs have different messages, its three largest subgroups \
+                follow it. The messages in the broker are on the first page.
+                """)
 
         @OptionGroup var settings: SettingsOptions
+        @Argument(help: "A type, to list only its causes; or a cause, to list its subgroups.")
+        var of: String?
+        @Option(name: .long, help: "The maximum number of causes or subgroups.")
+        var limit = 50
+        @Option(name: .long, help: "How many of them to skip.")
+        var offset = 0
         @Flag(name: .long, help: "Print JSON.")
         var json = false
 
@@ -28,28 +39,39 @@ struct DeadCommand: AsyncParsableCommand {
             try await report {
                 let loaded = try settings.load()
                 let isRemote = RemoteFleet.ofEnvironment != nil && loaded.databaseURL == nil
-                let groups: [ListFailures.Group]
+                let answer = try await loaded.perform(ListFailures(of: of, offset: offset, limit: limit))
+                var groups = answer.groups
                 if isRemote {
-                    groups = try await loaded.perform(ListFailures()).groups
                     Terminal.error("gaia: to list dead-lettered messages too, set GAIA_AMQP_URL and GAIA_DATABASE_URL")
-                } else {
-                    groups = try await DeadSession.use(loaded) { try await $0.groups() }
+                } else if offset == 0 {
+                    groups += try await DeadSession.use(loaded) { try await $0.messageGroups() }
+                        .filter { of == nil || $0.type == of }
                 }
+                defer { if let next = answer.next { Terminal.error("gaia: there are more; add --offset \(next)") } }
                 if json { return Terminal.print(try Terminal.json(groups)) }
                 if groups.isEmpty {
-                    return Terminal.print(isRemote ? "no failed jobs" : "no failed jobs and no dead-lettered messages")
+                    if offset > 0 { return Terminal.print("no more causes") }
+                    return Terminal.print(
+                        isRemote ? "no discarded jobs" : "no discarded jobs and no dead-lettered messages")
                 }
                 Terminal.print(
                     Terminal.table(
-                        ["group", "count", "last", "type", "cause", "message"],
-                        groups.map { group -> [String] in
-                            let message = group.message ?? "-"
-                            return [
-                                group.group, Terminal.grouped(group.count), group.last ?? "-", group.type, group.cause,
-                                message.count <= 90 ? message : message.prefix(89) + "…",
-                            ]
-                        }))
+                        ["group", "count", "last hour", "24 hours", "last", "type", "cause", "host", "message"],
+                        groups.flatMap(Self.rows)))
             }
+        }
+
+        private static func rows(_ group: ListFailures.Group) -> [[String]] {
+            func row(_ part: ListFailures.Group, _ cause: [String], _ message: String) -> [String] {
+                let trend = part.trend.map { Format.curve($0.map(Double.init), width: $0.count) }
+                let figures = [Format.count(part.count), Format.count(part.trend?.last), trend ?? "-", part.last ?? "-"]
+                return [part.group] + figures + cause + [message.count <= 90 ? message : message.prefix(89) + "…"]
+            }
+            let cause = [group.type, group.cause, group.host ?? "-"]
+            guard group.subgroups.count > 1 else { return [row(group, cause, group.message ?? "-")] }
+            let hasMore = group.subgroups.map(\.count).reduce(0, +) < group.count
+            return [row(group, cause, hasMore ? "for all subgroups: gaia dead list \(group.group)" : "")]
+                + group.subgroups.map { row($0, ["", "", ""], $0.message ?? "-") }
         }
     }
 
@@ -88,7 +110,7 @@ struct DeadCommand: AsyncParsableCommand {
     /// `gaia dead replay`
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run failed jobs again, or publish dead-lettered messages again.",
+            abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
             discussion: """
                 A group runs in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. A job keeps its \
                 key, its errors and its steps, and starts again at attempt 1. Jobs that have succeeded in the meantime are skipped. \

@@ -14,12 +14,9 @@ enum DeadTarget: CustomStringConvertible {
     case key(String)
 
     init(_ text: String) {
-        let isGroup = text.utf8.count == 10 && text.dropFirst(2).allSatisfy(\.isHexDigit)
-        switch text.prefix(2) {
-        case "d-" where isGroup: self = .jobs(String(text.dropFirst(2)))
-        case "m-" where isGroup: self = .messages(String(text.dropFirst(2)))
-        default: self = .key(text)
-        }
+        self =
+            DiscardedGroup.name(in: text).map(Self.jobs) ?? DiscardedGroup.name(in: text, after: "m-").map(Self.messages)
+            ?? .key(text)
     }
 
     var description: String {
@@ -41,7 +38,7 @@ enum DeadTarget: CustomStringConvertible {
     }
 }
 
-/// The connections of one `gaia dead`. Failed jobs are in the ledger, dead-lettered messages in the broker's queues.
+/// The connections of one `gaia dead`. Discarded jobs are in the ledger, dead-lettered messages in the broker's queues.
 ///
 /// Messages that were read stay unacknowledged until the connection closes. The broker then returns those that were not
 /// settled to their queue.
@@ -84,15 +81,12 @@ struct DeadSession: Sendable {
         return name.subsystem == nil || name.subsystem == message.identity?.subsystem
     }
 
-    func groups() async throws -> [ListFailures.Group] {
-        let context = OperationContext(settings: settings, store: store, caller: nil)
-        let jobs = try await ListFailures().perform(in: context).groups
-        let messages = try await read().groups.map { group, members in
+    func messageGroups() async throws -> [ListFailures.Group] {
+        try await read().groups.map { group, members in
             ListFailures.Group(
-                group: group, type: members[0].type, cause: members[0].reason,
-                message: members[0].explanation, count: members.count, first: nil, last: nil)
+                group: group, type: members[0].type, cause: members[0].reason, message: members[0].explanation,
+                count: members.count)
         }
-        return jobs + messages
     }
 
     func items(_ target: DeadTarget, atMost limit: Int) async throws -> [DeadItemView] {
@@ -137,7 +131,7 @@ struct DeadSession: Sendable {
         }
         if found.isEmpty {
             throw ProcessFailure(
-                .notFound, "there is no failed job, message or group '\(target)'; to see all: gaia dead list")
+                .notFound, "there is no discarded job, message or group '\(target)'; to see all: gaia dead list")
         }
         return found
     }

@@ -48,8 +48,8 @@ extension JobFailure {
     /// others are permanent, because a retry would get the same response.
     init(unexpected head: CurlHead, excerpt: [UInt8]) {
         let code = "api.\(head.status)"
-        let text = String(decoding: excerpt, as: UTF8.self).prefix(200).split(whereSeparator: \.isNewline)
-            .joined(separator: " ")
+        let text = String(decoding: excerpt, as: UTF8.self).split(whereSeparator: \.isWhitespace).joined(separator: " ")
+            .prefix(900)
         let message = "the server answered \(head.status)" + (text.isEmpty ? "" : ": \(text)")
         switch head.status {
         case 429, 503:

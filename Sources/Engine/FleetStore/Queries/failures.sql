@@ -77,36 +77,82 @@ on conflict (subsystem, key) do update set dropped_at = now();
 -- $1 subsystems, $2 keys, $3 a time before the messages were published
 delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3;
 
--- name: discardedGroups
--- Discarded jobs by cause, the latest cause first. Finding a cause takes one index lookup, however many jobs it has.
--- $1 at most, $2 the most causes to look at or null, $3 the most jobs to count for each or null, $4 fingerprint or null
-with recursive latest as (
-    (select * from gaia.discarded_job where $4::text is null or fingerprint = $4 order by fingerprint desc, at desc limit 1)
-    union all
-    select d.*
-    from latest l
-    cross join lateral (
-        select * from gaia.discarded_job where fingerprint < l.fingerprint order by fingerprint desc, at desc limit 1
-    ) d
-    where $4::text is null
+-- name: largestCauses
+-- The names of the causes or subgroups with the most jobs, under each parent; see gaia.cause_count.
+-- $1 parents, $2 how many to skip, $3 at most
+with pending as materialized (
+    select parent, name, sum(jobs) as jobs from gaia.cause_pending where minute = 'infinity' and parent = any ($1::text[]) group by 1, 2
 )
-select l.fingerprint, l.type, l.kind, l.code, l.message, l.at as last_at, c.jobs, c.first_at
-from (select * from (select * from latest limit $2::int8) seen order by at desc limit $1) l
-cross join lateral (
-    select count(*) as jobs, min(at) as first_at
-    from (select at from gaia.discarded_job where fingerprint = l.fingerprint order by at limit $3::int8) d
+select g.name
+from unnest($1::text[]) p (parent), lateral (
+    select name from (
+        -- Each name with pending changes can lose its rank to one without.
+        (select name, jobs from gaia.cause_count where parent = p.parent and minute = 'infinity' order by jobs desc, name
+            limit $2::int8 + $3::int8 + (select count(*) from pending where parent = p.parent))
+        union
+        select n.name, (select jobs from gaia.cause_count where parent = p.parent and name = n.name and minute = 'infinity')
+        from pending n where n.parent = p.parent
+        union all
+        select name, jobs from pending where parent = p.parent
+    ) c
+    group by name having sum(jobs) > 0
+    order by sum(jobs) desc, name offset $2 limit $3
+) g;
+
+-- name: recentCauses
+-- The names of the causes with the most jobs in the last hour. If there are very many, it chooses among the latest.
+-- $1 at most
+select name from (
+    (select name, jobs from gaia.cause_count where parent = '' and minute < 'infinity' and minute > now() - interval '1 hour'
+        order by minute desc limit 10000)
+    union all
+    select left(fingerprint, 12), jobs from (select * from gaia.cause_change limit 10000) c where minute > now() - interval '1 hour'
 ) c
-order by l.at desc;
+group by name having sum(jobs) > 0
+order by sum(jobs) desc, name limit $1;
+
+-- name: discardedGroups
+-- Causes or subgroups that have jobs, the largest first. `ages` are hours before now, and `counts` the jobs of each.
+-- $1 names
+with pending as materialized (select * from gaia.cause_pending where name = any ($1::text[]))
+select n.name, l.type, l.kind, l.code, l.host, l.message, l.at as last_at, c.*,
+    (select at from gaia.discarded_with(n.name) order by at limit 1) as first_at
+from (select name, case when length(name) > 12 then left(name, 12) else '' end as parent from unnest($1::text[]) name) n,
+    lateral (select * from gaia.discarded_with(n.name) order by at desc limit 1) l,
+    lateral (
+        select coalesce(sum(jobs) filter (where age is null), 0)::int8 as jobs,
+            coalesce(array_agg(age) filter (where age is not null), '{}') as ages,
+            coalesce(array_agg(jobs) filter (where age is not null), '{}') as counts
+        from (
+            select case when isfinite(minute) then greatest(0, floor(date_part('epoch', now() - minute) / 3600))::int8 end as age,
+                sum(jobs)::int8 as jobs
+            from (
+                select minute, jobs from gaia.cause_count where parent = n.parent and name = n.name
+                union all
+                select minute, jobs from pending where parent = n.parent and name = n.name
+            ) m
+            where minute > now() - interval '24 hours'
+            group by 1
+        ) h
+    ) c
+order by c.jobs desc, n.name;
+
+-- name: foldCauses
+-- $1 the most changes
+select gaia.fold_causes($1);
 
 -- name: discardedJobs
 -- Discarded jobs with the same cause, or one discarded job. Oldest first.
--- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
+-- $1 group or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
 select d.subsystem, d.key, d.type, d.fingerprint, d.kind, d.code, d.message, d.attempt, d.worker, d.at,
-    case when $6 then j.payload else '' end as payload
-from gaia.discarded_job d
-join gaia.job j on j.subsystem = d.subsystem and j.key = d.key
-where ($1::text is null or d.fingerprint = $1) and ($2::text is null or d.subsystem = $2)
-  and ($3::text is null or d.key = $3) and ($4::timestamptz is null or d.at < $4)
+    case when $6 then (select payload from gaia.job j where j.subsystem = d.subsystem and j.key = d.key) else '' end as payload
+from (
+    (select * from gaia.discarded_with($1) where at < coalesce($4::timestamptz, 'infinity') order by at limit $5)
+    union all
+    select * from gaia.discarded_job
+    where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3 and at < coalesce($4, 'infinity')
+) d
+where exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key offset 0)
 order by d.at, d.subsystem, d.key
 limit $5;
 
@@ -116,7 +162,7 @@ limit $5;
 with named as materialized (
     select subsystem, key
     from gaia.discarded_job
-    where ($1::text is null or fingerprint = $1) and ($2::text is null or subsystem = $2)
+    where ($1::text is null or $1 in (cause, fingerprint)) and ($2::text is null or subsystem = $2)
       and ($3::text is null or key = $3) and ($4::timestamptz is null or at < $4)
     order by at
     limit $5::int8
@@ -133,7 +179,7 @@ returning 1;
 
 -- name: fingerprints
 -- $1 types, $2 codes, $3 messages
-select gaia.fingerprint(type, code, message)
+select gaia.fingerprint(type, code, '', message)
 from unnest($1::text[], $2::text[], $3::text[]) with ordinality as u (type, code, message, position)
 order by position;
 

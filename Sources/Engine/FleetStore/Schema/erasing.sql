@@ -286,7 +286,7 @@ begin
     ), failures as (
         delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
     )
-    update gaia.discarded_job d set message = '(erased)'
+    update gaia.discarded_job d set message = '(erased)', host = '', fingerprint = gaia.fingerprint(d.type, d.code, '', '(erased)')
     from erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'discarded';
     perform pg_notify('gaia_scheduled_job', ''), pg_notify('gaia_control', '');
     return coalesce(cardinality(keys), 0);

@@ -248,17 +248,41 @@ create table gaia.discarded_job (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- Jobs that failed for the same cause have the same fingerprint: see gaia.fingerprint.
+    -- The names of its subgroup and its cause: see gaia.fingerprint.
     fingerprint text not null,
+    cause text not null generated always as (left(fingerprint, 12)) stored,
     kind text not null,
     code text not null,
+    -- Empty if the job names none.
+    host text not null,
     message text not null,
     attempt integer not null,
     worker text not null,
     at timestamptz not null default now(),
     primary key (subsystem, key)
 );
-create index discarded_job_cause on gaia.discarded_job (fingerprint, at);
+create index discarded_job_cause on gaia.discarded_job (cause, at);
+create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
+
+-- How many rows of gaia.discarded_job each cause and each subgroup has, in all and by minute. Only the leader writes it.
+create table gaia.cause_count (
+    -- For a subgroup, its cause. A cause is listed under '' and under its type.
+    parent text not null,
+    name text not null,
+    -- 'infinity' for the total.
+    minute timestamptz not null,
+    jobs bigint not null,
+    primary key (parent, name, minute)
+);
+create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) where minute = 'infinity';
+create index cause_count_recent on gaia.cause_count (minute) where parent = '' and minute < 'infinity';
+
+-- Changes of those counts that the leader has not folded yet. So no two jobs wait for the same row.
+create table gaia.cause_change (type text not null, fingerprint text not null, minute timestamptz not null, jobs integer not null)
+with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
+
+-- Jobs in that state, so that alarms find them without a scan of all jobs.
+create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
 
 -- Job types that the fleet knows. Workers report them when they start, and they stay known after the workers are gone. So jobs
 -- that wait for a worker can be reported, and a job that no worker can run is refused before it is enqueued.

@@ -336,41 +336,66 @@ package struct ReplayJob: FleetOperation {
 
 /// The failed jobs by cause, latest first.
 package struct ListFailures: FleetOperation {
-    package struct Answer: Codable, Sendable { package let groups: [Group] }
+    package struct Answer: Codable, Sendable {
+        package let groups: [Group]
+        /// The offset of the next page, if there is one.
+        package let next: Int?
+    }
 
     package struct Group: Codable, Sendable {
         package let group, type, cause: String
         /// Nil if the caller cannot read the jobs of the type.
-        package let message: String?
+        package var host, message: String?
         package let count: Int
-        package let first, last: String?
+        package var first, last: String?
+        /// The jobs of each of the last 24 hours.
+        package var trend: [Int]?
+        /// The largest.
+        package var subgroups: [Group] = []
 
-        package init(
-            group: String, type: String, cause: String, message: String?, count: Int, first: String?, last: String?
-        ) {
-            (self.group, self.type, self.cause, self.message) = (group, type, cause, message)
-            (self.count, self.first, self.last) = (count, first, last)
+        package init(group: String, type: String, cause: String, message: String?, count: Int) {
+            (self.group, self.type, self.cause, self.message, self.count) = (group, type, cause, message, count)
+        }
+
+        fileprivate init(_ jobs: DiscardedGroup, isHidden: Bool) {
+            self.init(
+                group: "d-\(jobs.name)", type: jobs.type, cause: "\(jobs.kind) \(jobs.code)",
+                message: isHidden ? nil : jobs.message, count: jobs.count)
+            host = isHidden || jobs.host.isEmpty ? nil : jobs.host
+            (first, last, trend) = (jobs.first, jobs.last, jobs.trend)
+            subgroups = jobs.subgroups.map { Group($0, isHidden: isHidden) }
         }
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/failures", needs: .grant(.view))
-    /// Over HTTP, the most causes to look at.
-    private static let causesMax = 2_000
+    package static let endpoint = Endpoint(.get, "/v1/failures", needs: .grant(.view), numbers: ["offset", "limit"])
+    package static let limitMax = 100
+    package static let offsetMax = 25_000
+    /// A type, for only its causes; or a cause, for its subgroups.
+    let of: String?
+    let offset, limit: Int?
 
-    package init() {}
+    package init(of: String? = nil, offset: Int? = nil, limit: Int? = nil) {
+        (self.of, self.offset, self.limit) = (of, offset, limit)
+    }
 
     package func run(in context: OperationContext) async throws -> Answer {
         // Messages can be about the jobs of other users.
         if context.confinedUser != nil { try context.require(.operate) }
-        let isBounded = context.caller != nil
+        let (offset, limit) = (offset ?? 0, limit ?? 50)
+        guard (0...Self.offsetMax).contains(offset), (1...Self.limitMax).contains(limit) else {
+            throw Problem(
+                .unprocessableContent,
+                "'offset' must be from 0 to \(Self.offsetMax), and 'limit' from 1 to \(Self.limitMax)")
+        }
+        let cause = of.flatMap { DiscardedGroup.name(in: $0) }
+        if let of, cause?.contains("-") ?? ((try? JobType(validating: of)) == nil) {
+            throw Problem(.unprocessableContent, "'of' must be a type, or a cause such as d-1a2b3c4d5e6f")
+        }
         let groups = try await context.store.discardedGroups(
-            causesMax: isBounded ? Self.causesMax : nil, countMax: isBounded ? FleetOverview.countMax : nil)
+            of: cause ?? of, offset: offset, atMost: limit + 1, subgroupsMax: 3)
         return Answer(
-            groups: groups.map {
-                Group(
-                    group: "d-\($0.fingerprint)", type: $0.type, cause: "\($0.kind) \($0.code)",
-                    message: context.hides($0.type) ? nil : $0.message, count: $0.count, first: $0.first, last: $0.last)
-            })
+            groups: groups.prefix(limit).map { Group($0, isHidden: context.hides($0.type)) },
+            next: groups.count > limit ? offset + limit : nil)
     }
 }
 
