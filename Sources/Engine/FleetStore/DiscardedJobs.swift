@@ -35,6 +35,17 @@ package struct DiscardedGroup: Sendable, Equatable {
     }
 }
 
+/// The jobs that were discarded in the last hour, and were neither replayed nor dropped since.
+package struct RecentFailures: Sendable {
+    /// At most 20, those with the most jobs in that hour first. Each type has its largest cause here.
+    package var causes: [DiscardedGroup] = []
+    package var jobsByType: [String: Int] = [:]
+    /// False if there were too many causes to count, so that ``jobsByType`` is too low.
+    package var isComplete = true
+
+    package init() {}
+}
+
 /// A discarded job with its last error.
 package struct DiscardedJob: Sendable {
     package let identity: JobIdentity
@@ -99,10 +110,22 @@ extension FleetStore {
         try await discardedGroups(named: [name]).first
     }
 
-    /// The causes with the most jobs in the last hour, the largest first.
-    package func recentCauses(atMost limit: Int) async throws -> [DiscardedGroup] {
-        let names: [String] = try await pool.execute(SQL.recentCauses, [.limit(limit)]).map { try $0.get(0) }
-        return try await discardedGroups(named: names).filter { $0.lastHour > 0 }.sorted { $0.lastHour > $1.lastHour }
+    package func recentFailures() async throws -> RecentFailures {
+        let rows = try await pool.execute(SQL.recentCauses, [.limit(20), .limit(FleetOverview.countMax)])
+        let jobs = Dictionary(
+            try rows.map { (try $0.get(0, as: String.self), try $0.get(1, as: Int.self)) }, uniquingKeysWith: max)
+        var recent = RecentFailures()
+        recent.causes = try await discardedGroups(named: Array(jobs.keys)).filter { $0.lastHour > 0 }
+            .sorted { $0.lastHour > $1.lastHour }
+        for cause in recent.causes { recent.jobsByType[cause.type] = max(cause.lastHour, jobs[cause.name] ?? 0) }
+        recent.isComplete = try rows.first?.get(2, as: Bool.self) ?? true
+        return recent
+    }
+
+    package func indeterminateJobs(atMost limit: Int) async throws -> [JobIdentity] {
+        try await pool.execute(SQL.indeterminateJobs, [.limit(limit)]).map {
+            try JobIdentity(subsystem: $0.get(0), key: $0.get(1))
+        }
     }
 
     private func discardedGroups(named names: [String]) async throws -> [DiscardedGroup] {

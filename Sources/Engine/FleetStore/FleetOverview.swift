@@ -25,6 +25,9 @@ package struct FleetOverview: Sendable, Equatable {
     package var held = 0
     /// Discarded jobs that are still listed.
     package var discardedJobs = 0
+    /// Jobs in that state, and one of them as `SUBSYSTEM/KEY`.
+    package var indeterminateJobs = 0
+    package var indeterminateJob: String?
     /// Jobs whose upstream job has failed, and one of them as `SUBSYSTEM/KEY`.
     package var blockedJobs = 0
     package var blockedJob: String?
@@ -63,6 +66,8 @@ extension FleetStore {
         (overview.overdueSeconds, overview.held) = (try row.get("overdue_seconds"), try number("held"))
         (overview.discardedJobs, overview.workers) = (try number("discarded_jobs"), try number("workers"))
         (overview.blockedJobs, overview.blockedJob) = (try number("blocked_jobs"), try row.get("blocked_job"))
+        overview.indeterminateJobs = try number("indeterminate_jobs")
+        overview.indeterminateJob = try row.get("indeterminate_job")
         (overview.sessions, overview.sessionsMax) = (try number("sessions"), try number("sessions_max"))
         (overview.isStandby, overview.isReadOnly) = (try row.get("is_standby"), try row.get("is_read_only"))
         overview.timelineChange = try TimelineChange(row)

@@ -4,6 +4,7 @@ import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetPages
+import FleetStatus
 import FleetStore
 import FleetWeb
 import ServiceLifecycle
@@ -43,6 +44,10 @@ package struct GatewayFeature: Feature {
         var part = RoutesPage.part(settings.features)
         part.routes.insert(ServicesPage.route, at: 0)
         return part
+    package func status(_: FleetConfiguration) -> (any StatusPart)? { RegistryStatus() }
+
+    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
+        PagePart(routes: [ServicesPage.route])
     }
 
     package var commands: [any ParsableCommand.Type] {

@@ -16,7 +16,6 @@ struct PullPages: PageBuilder {
         part.actions["answer"] = { Self(context: $0).answerSession() }
         part.actions["drain"] = { Self(context: $0).drainSession() }
         part.workerCells = { Self(context: $0).cells($1, $2, isBrief: $3) }
-        part.remedyLinks = [("gaia session", "<a href='/workers'>Show workers</a>")]
         return part
     }
 

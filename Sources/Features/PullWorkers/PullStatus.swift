@@ -36,7 +36,7 @@ struct PullStatus: StatusPart {
         return [
             Alarm(
                 .warning, "\(names) \(verb) for a person.",
-                "gaia session show \(name), then gaia session answer \(name) TEXT",
+                command: "gaia session show \(name), then gaia session answer \(name) TEXT", link: .workers,
                 fault: .sessionWaiting, place: "session \(names)")
         ]
     }

@@ -7,13 +7,17 @@ package struct Finding: Sendable, Hashable {
     package let place: String
     /// What is wrong, in one sentence.
     package let message: String
-    /// How to fix it.
+    /// How to fix it, in words. Pages show only this.
+    package let advice: String
+    /// The same for a terminal, with commands.
     package let remedy: String
 
-    init(_ fault: Fault, _ place: String, _ message: String, remedy: String) {
+    /// - Parameter advice: needed if the remedy contains a command.
+    init(_ fault: Fault, _ place: String, _ message: String, remedy: String, advice: String? = nil) {
         self.fault = fault
         self.place = place
         self.message = message
         self.remedy = remedy
+        self.advice = advice ?? remedy
     }
 }

@@ -15,7 +15,7 @@ enum FleetChecks {
             BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
         }
         return ProcessRules(fleet, queues).alarms.compactMap { alarm in
-            alarm.fault.map { Finding($0, alarm.place, alarm.text, remedy: alarm.remedy) }
+            alarm.fault.map { Finding($0, alarm.place, alarm.text, remedy: alarm.remedy, advice: alarm.advice) }
         }
     }
 

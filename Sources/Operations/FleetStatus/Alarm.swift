@@ -1,3 +1,4 @@
+import FleetBroker
 import FleetModel
 import FleetStore
 
@@ -13,15 +14,56 @@ package struct Alarm: Sendable, Equatable {
         case note
     }
 
+    /// The page that shows more, or has the button that helps.
+    package struct Link: Sendable, Equatable {
+        package let title, path: String
+        package let query: [String: String]
+
+        package init(_ title: String, _ path: String, _ query: [String: String] = [:]) {
+            (self.title, self.path, self.query) = (title, path, query)
+        }
+
+        package static let workers = Link("Show workers", "/workers")
+        package static let checks = Link("Show the checks of the deployment", "/problems")
+        static let messages = Link("Show the messages", "/messages")
+        static let scheduled = Link("Show scheduled jobs", "/jobs", ["state": "scheduled"])
+        static func job(_ identity: String) -> Link { Link("Show the job", "/job", ["id": identity]) }
+    }
+
     package var level: Level
     package var text: String
-    package var remedy: String
+    /// What to do, in words. It can be empty.
+    package var advice: String
+    /// Terminals show the command, and pages the link.
+    package var command: String
+    package var link: Link
     /// If it is set, `gaia doctor` reports the alarm as this fault, in this place.
     package var fault: Fault?
     package var place: String
+    /// How many jobs it is about. Within a level, larger alarms come first.
+    var size = 0
+    /// A part of the text that comes from the jobs of this type or subsystem, such as a host.
+    var content: Content?
 
-    package init(_ level: Level, _ text: String, _ remedy: String, fault: Fault? = nil, place: String = "fleet") {
-        (self.level, self.text, self.remedy, self.fault, self.place) = (level, text, remedy, fault, place)
+    struct Content: Equatable {
+        let text, type: String
+    }
+
+    package init(
+        _ level: Level, _ text: String, _ advice: String = "", command: String = "", link: Link, fault: Fault? = nil,
+        place: String = "fleet", size: Int = 0
+    ) {
+        (self.level, self.text, self.advice, self.command, self.link) = (level, text, advice, command, link)
+        (self.fault, self.place, self.size) = (fault, place, size)
+    }
+
+    /// For a terminal.
+    package var remedy: String { [advice, command].filter { !$0.isEmpty }.joined(separator: ": ") }
+
+    /// The text for a reader from whom some types are hidden.
+    package func text(hiding isHidden: (String) -> Bool) -> String {
+        guard let content, isHidden(content.type) else { return text }
+        return text.replacing(content.text, with: "(hidden)", maxReplacements: 1)
     }
 }
 
@@ -37,6 +79,10 @@ package enum AlarmThresholds {
     static let leaseShare = 0.4
     /// How long a lost worker is reported, unless a new worker with its name has started.
     static let lostSeconds = 300.0
+    /// A host is failing if this many of its jobs were discarded in the last hour. A type is failing if this many attempts, and
+    /// at least half of all, were retried in the last `retryMinutes`.
+    static let failuresMany = 10
+    static let retryMinutes = 5
     /// The number of names in a list; the rest is only counted.
     static let namesMax = 3
 }
@@ -44,7 +90,6 @@ package enum AlarmThresholds {
 /// Derives the alarms from a snapshot.
 struct AlarmRules {
     let snapshot: FleetSnapshot
-    let history: History
     let now: Double
     /// Seconds between refreshes.
     let interval: Double
@@ -54,8 +99,8 @@ struct AlarmRules {
         // Without a writable database, processes that run look absent or dead.
         let processes =
             readOnly.map { [$0] } ?? ProcessRules(snapshot.ledger.content, snapshot.broker.content?.queues ?? []).alarms
-        let all = [servers, processes, jobs, schedules, notices].joined()
-        return Alarm.Level.allCases.flatMap { level in all.filter { $0.level == level } }
+        let all = [servers, processes, failures, hosts, deadLetters, jobs, schedules, notices].joined()
+        return Alarm.Level.allCases.flatMap { level in all.filter { $0.level == level }.sorted { $0.size > $1.size } }
     }
 
     private func isSilent(_ age: Double?) -> Bool {
@@ -70,7 +115,8 @@ struct AlarmRules {
         func add(_ name: String, _ age: Double?, _ fault: String?, _ remedy: String) {
             guard fault != nil || isSilent(age) else { return }
             let since = age.map { "the data shown is \(Format.span($0)) old" } ?? "there is no data from it yet"
-            alarms.append(Alarm(.bad, "The \(name) does not answer, \(since)\(fault.map { ": \($0)" } ?? "").", remedy))
+            let text = "The \(name) does not answer, \(since)\(fault.map { ": \($0)" } ?? "")."
+            alarms.append(Alarm(.bad, text, remedy, link: .checks))
         }
         add(
             "database", snapshot.ledger.age(at: now), snapshot.ledger.fault,
@@ -82,13 +128,13 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .bad, "\(alarm): all publishers are blocked.",
-                    "free memory or disk space on the node; see rabbitmq-diagnostics alarms"))
+                    "free memory or disk space on the node", command: "see rabbitmq-diagnostics alarms", link: .checks))
         }
         if let fault = snapshot.broker.content?.managementFault {
             alarms.append(
                 Alarm(
                     .warning, "The management plugin does not answer, so alarms of the broker are not shown: \(fault).",
-                    "check management.url (GAIA_MANAGEMENT_URL) and the permissions of its user"))
+                    "check management.url (GAIA_MANAGEMENT_URL) and the permissions of its user", link: .checks))
         }
         if let overview = snapshot.ledger.content?.overview, overview.sessionsMax > 0,
             Double(overview.sessions) >= AlarmThresholds.connectionShare * Double(overview.sessionsMax)
@@ -96,20 +142,20 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .warning, "The database has \(overview.sessions) of \(overview.sessionsMax) connections in use.",
-                    "raise max_connections, or lower database.pool_size"))
+                    "raise max_connections, or lower database.pool_size", link: .checks))
         }
         if let change = snapshot.ledger.content?.overview.timelineChange {
             alarms.append(
                 Alarm(
                     .warning, change.text,
-                    "jobs that have run since then can run again; enqueue missing jobs again"))
+                    "jobs that have run since then can run again; enqueue missing jobs again", link: Alarm.Link("Show jobs", "/jobs")))
         }
         if let lost = snapshot.ledger.content?.overview.lostMessages, lost > 0 {
             alarms.append(
                 Alarm(
                     .warning,
                     "The leader has recently found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
-                    "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again"))
+                    "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again", link: .checks))
         }
         return alarms
     }
@@ -121,12 +167,12 @@ struct AlarmRules {
                 .bad,
                 "The database is a read-only standby: its data can be old, and it cannot tell which processes run.",
                 "set database.url (GAIA_DATABASE_URL) to the primary, or to all hosts with target_session_attrs=read-write; "
-                    + "if the primary is lost, promote a standby")
+                    + "if the primary is lost, promote a standby", link: .checks)
         }
         guard overview.isReadOnly else { return nil }
         return Alarm(
             .bad, "The database is read-only: new connections of workers and dispatchers cannot write.",
-            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary")
+            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary", link: .checks)
     }
 
     // MARK: Schedules
@@ -135,33 +181,85 @@ struct AlarmRules {
         guard let overview = snapshot.ledger.content?.overview else { return [] }
         var alarms: [Alarm] = []
         /// - Parameter what: the rest of the sentence, for one schedule and for several.
-        func add(
-            _ level: Alarm.Level, _ problems: [CronProblem], _ what: (String, String), _ remedy: (String) -> String
-        ) {
+        func add(_ level: Alarm.Level, _ problems: [CronProblem], _ what: (String, String), _ advice: String = "") {
             let names = problems.map(\.name)
-            if names.count == 1 {
-                alarms.append(Alarm(level, "The schedule \(names[0]) \(what.0).", remedy(names[0])))
-            } else if names.count > 1 {
-                alarms.append(Alarm(level, "The schedules \(Format.list(names)) \(what.1).", remedy("NAME")))
-            }
+            guard let first = names.first else { return }
+            let isOne = names.count == 1
+            alarms.append(
+                Alarm(
+                    level, isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
+                    advice, command: "see gaia cron show \(isOne ? first : "NAME")",
+                    link: isOne
+                        ? .init("Show the schedule", "/schedules", ["name": first]) : .init("Show schedules", "/schedules"),
+                    size: problems.map(\.failures).reduce(0, +)))
         }
         let overdue = overview.schedules.filter { $0.overdueSeconds != nil }
         let late = Format.span(overdue.compactMap(\.overdueSeconds).max() ?? 0)
-        add(.bad, overdue, ("is overdue by \(late)", "are overdue by up to \(late)")) { _ in
-            overview.leader == nil ? "start a dispatcher: gaia dispatcher" : "check the dispatcher's log"
-        }
-        add(.bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"))
-        {
-            "see gaia cron show \($0), then correct it with gaia cron set"
-        }
+        add(
+            .bad, overdue, ("is overdue by \(late)", "are overdue by up to \(late)"),
+            overview.leader == nil ? "start a dispatcher" : "check the dispatcher's log")
+        add(
+            .bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"),
+            "correct it")
+        let failing = overview.schedules.filter { $0.failures > 0 }
+        let runs = failing.first.map { $0.failures == 1 ? "run" : "\(Format.count($0.failures)) runs" } ?? ""
+        add(.warning, failing, ("is failing: its last \(runs) did not succeed", "are failing: their last runs did not succeed"))
         let waits = "waited for an earlier job for over an hour"
-        add(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)")) {
-            "to see that job: gaia cron show \($0)"
-        }
-        add(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks")) {
-            "to see why: gaia cron show \($0)"
-        }
+        add(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)"))
+        add(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks"))
         return alarms
+    }
+
+    // MARK: Failures
+
+    /// One alarm for each type whose jobs are discarded or mostly retried.
+    private var failures: [Alarm] {
+        guard let ledger = snapshot.ledger.content else { return [] }
+        let discarded = ledger.failures.jobsByType.sorted { $0.key < $1.key }.map { type, count in
+            let jobs = "\(ledger.failures.isComplete ? "" : "At least ")\(Format.jobs(count))"
+            return Alarm(
+                .warning, "\(jobs) of \(type) \(count == 1 ? "was" : "were") discarded in the last hour.",
+                command: "to see the causes: gaia dead list \(type)",
+                link: .init("Show the causes", "/failures", ["type": type]), size: count)
+        }
+        let retried = ledger.attempts.sorted { $0.key < $1.key }.compactMap { type, counts -> Alarm? in
+            guard counts.retried >= max(AlarmThresholds.failuresMany, counts.ended) else { return nil }
+            return Alarm(
+                .warning,
+                "\(Format.count(counts.retried)) of \(Format.count(counts.retried + counts.ended)) attempts of \(type) "
+                    + "led to a retry in the last \(AlarmThresholds.retryMinutes) minutes.",
+                command: "to see the jobs: gaia job list --type \(type) --state retrying",
+                link: .init("Show retrying jobs", "/jobs", ["type": type, "state": "retrying"]), size: counts.retried)
+        }
+        return discarded + retried
+    }
+
+    /// Hosts with many discarded jobs. Workers report open circuits as ``notices``.
+    private var hosts: [Alarm] {
+        var seen: Set<[String]> = []
+        let causes = (snapshot.ledger.content?.failures.causes ?? []).filter {
+            !$0.host.isEmpty && $0.lastHour >= AlarmThresholds.failuresMany && seen.insert([$0.type, $0.host]).inserted
+        }
+        return causes.prefix(AlarmThresholds.namesMax).map { cause in
+            var alarm = Alarm(
+                .warning,
+                "Calls to \(cause.host) have failed: \(Format.jobs(cause.lastHour)) were discarded with \(cause.code) in the last hour.",
+                command: "to see the messages: gaia dead list d-\(cause.name)",
+                link: .init("Show the cause", "/failure", ["group": cause.name]), size: cause.lastHour)
+            alarm.content = .init(text: cause.host, type: cause.type)
+            return alarm
+        }
+    }
+
+    private var deadLetters: [Alarm] {
+        let queue = snapshot.broker.content?.queues.first { $0.name == FleetBroker.deadQueue }
+        guard let count = queue?.ready, count > 0 else { return [] }
+        return [
+            Alarm(
+                .warning, "\(count == 1 ? "1 message is" : "\(Format.count(count)) messages are") dead-lettered.",
+                "replay or drop \(count == 1 ? "it" : "them")", command: "see gaia dead list", link: .messages,
+                size: count)
+        ]
     }
 
     // MARK: Workers and jobs
@@ -170,45 +268,57 @@ struct AlarmRules {
     /// numbers of the first.
     private var notices: [Alarm] {
         var places: [String: [String]] = [:]
-        var order: [(kind: String, text: String)] = []
+        var order: [(kind: String, subsystem: String, notice: String)] = []
         for worker in snapshot.ledger.content?.present ?? [] {
             for load in worker.load {
                 for notice in load.notices {
-                    let kind = "\(load.name): \(notice.filter { !$0.isNumber })"
-                    if places[kind] == nil { order.append((kind, "\(load.name): \(notice)")) }
+                    let kind = "\(load.name): \(notice.split(separator: " ").filter { !$0.allSatisfy(\.isNumber) })"
+                    if places[kind] == nil { order.append((kind, load.name, notice)) }
                     places[kind, default: []].append(worker.name)
                 }
             }
         }
-        return order.map { Alarm(.warning, "\(Format.list(places[$0.kind] ?? [])), \($0.text)", "") }
+        return order.map { kind, subsystem, notice in
+            var alarm = Alarm(.warning, "\(Format.list(places[kind] ?? [])), \(subsystem): \(notice)", link: .workers)
+            if notice != SubsystemNotice.sharedUser {
+                alarm.link = .init("Show \(subsystem)", "/type", ["name": subsystem])
+                (alarm.size, alarm.content) = (AlarmThresholds.failuresMany, .init(text: notice, type: subsystem))
+            }
+            return alarm
+        }
     }
 
     private var jobs: [Alarm] {
         guard let ledger = snapshot.ledger.content else { return [] }
         var alarms: [Alarm] = []
-        let failing = history.rates.filter { $0.value.failed ?? 0 > 0 }.keys.sorted()
-        let growth = history.recentFailures
-        if growth > 0 || !failing.isEmpty {
-            let what = growth > 0 ? "\(Format.jobs(growth)) failed in the last minute" : "Jobs are failing"
-            let whose = failing.isEmpty ? "" : " (\(failing.joined(separator: ", ")))"
-            alarms.append(Alarm(.warning, "\(what)\(whose).", "to see the causes: gaia dead list"))
+        if let example = ledger.overview.indeterminateJob {
+            let count = ledger.overview.indeterminateJobs
+            alarms.append(
+                Alarm(
+                    .warning, "\(count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are") indeterminate.",
+                    "find out whether \(count == 1 ? "it" : "each") took effect, then resolve it",
+                    command: "see gaia job explain \(example)",
+                    link: count == 1 ? .job(example) : .init("Show the jobs", "/failures"), size: count))
         }
         if let example = ledger.overview.blockedJob {
             let count = ledger.overview.blockedJobs
             let what = count == 1 ? "\(example) is" : "\(Format.capped(count)) jobs are"
             alarms.append(
                 Alarm(
-                    .warning, "\(what) blocked, because an upstream job has failed.",
-                    "to see why: gaia job explain \(example)"))
+                    .warning, "\(what) blocked, because an upstream job has not succeeded.",
+                    command: "to see why: gaia job explain \(example)", link: .job(example), size: count))
         }
         for backlog in ledger.backlogs {
             guard let key = backlog.blockingKey else { continue }
             let (name, count) = (backlog.subsystem.name, backlog.blockedGroups)
             let what =
                 count == 1
-                ? "A group of \(name) is blocked, because \(name)/\(key) has failed."
-                : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have failed."
-            alarms.append(Alarm(.warning, what, "replay or skip; to see the jobs: gaia backlog list \(name)"))
+                ? "A group of \(name) is blocked, because \(name)/\(key) has not succeeded."
+                : "\(Format.capped(count)) groups of \(name) are blocked, because their first jobs have not succeeded."
+            alarms.append(
+                Alarm(
+                    .warning, what, "replay or skip", command: "see gaia backlog list \(name)",
+                    link: .init("Show the backlog", "/backlog"), size: count))
         }
         for pause in ledger.pauses {
             let reason = pause.reason.isEmpty ? "" : ": \(pause.reason)"
@@ -216,7 +326,7 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .note, "\(isFleet ? "The whole fleet" : pause.scope) is paused\(reason).",
-                    "to resume: gaia resume \(isFleet ? "all" : pause.scope)"))
+                    command: "to resume: gaia resume \(isFleet ? "all" : pause.scope)", link: .init("Show pauses", "/types")))
         }
         return alarms
     }

@@ -55,6 +55,33 @@ package struct DeadLetters: Sendable {
 }
 
 extension DeadLetters {
+    /// Deletes messages that `broker` has read. The dispatcher then cancels the jobs that wait for them.
+    package static func drop(_ messages: [DeadLetter], _ broker: AMQPSession, _ store: FleetStore) async throws {
+        try await store.noteDeadLetters(.dropped, of: messages.compactMap(\.identity))
+        for message in messages { try await broker.acknowledge(message.delivery.tag) }
+    }
+
+    /// Publishes messages again that `broker` has read, except those that were too large to read. It changes nothing about a
+    /// message until the broker has confirmed its copy. So this process can die at any step.
+    ///
+    /// - Returns: for each message that stays in its queue, why.
+    package static func replay(
+        _ messages: [DeadLetter], _ publisher: AMQPPublisher, _ broker: AMQPSession, _ store: FleetStore
+    ) async throws -> [String] {
+        let (begin, whole) = (try await store.now(), messages.filter { $0.original != nil })
+        let outcomes = await publisher.publish(whole.compactMap(\.original))
+        let confirmed = zip(whole, outcomes).filter { $1 == .confirmed }.map(\.0)
+        try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
+        for message in confirmed { try await broker.acknowledge(message.delivery.tag) }
+        let reasons = outcomes.compactMap { outcome -> String? in
+            switch EnqueueOutcome(outcome) {
+            case .failed(let text), .unknown(let text): text
+            case .queued: nil
+            }
+        }
+        return reasons + Array(repeating: "it is too large to read", count: messages.count - whole.count)
+    }
+
     /// Another reader has kept its turn for too long.
     package struct Busy: Error, CustomStringConvertible {
         package let description = "somebody else is reading the dead-lettered messages; try again in a moment"

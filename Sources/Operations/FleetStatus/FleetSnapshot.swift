@@ -10,6 +10,9 @@ package struct LedgerSnapshot: Sendable {
     /// All subsystems that ever had a worker.
     package var subsystems: Set<String>
     package var backlogs: [BacklogRecord] = []
+    package var failures = RecentFailures()
+    /// What the attempts of each type have come to in the last ``AlarmThresholds/retryMinutes``.
+    package var attempts: [String: OutcomeCounts] = [:]
     /// One for each feature that has a ``StatusPart``.
     package var reports: [StatusReport] = []
     /// See ``StatusParts/offSubsystems``.
@@ -26,6 +29,10 @@ package struct LedgerSnapshot: Sendable {
             overview: try await store.overview(), workers: try await store.workers(), pauses: try await store.pauses(),
             subsystems: try await store.knownTypes().subsystems)
         backlogs = try await store.backlogs()
+        failures = try await store.recentFailures()
+        for total in try await store.historyTotals(lastMinutes: AlarmThresholds.retryMinutes).types {
+            attempts[total.type] = total.outcomes
+        }
         offSubsystems = parts.offSubsystems
         for part in parts.all { reports.append(try await part.report(store, self, isDetailed: isDetailed)) }
     }

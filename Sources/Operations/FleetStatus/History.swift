@@ -45,7 +45,6 @@ package struct History: Sendable {
     static let curveMax = 240
 
     private var tracks: [Int64: Track] = [:]
-    private var failures: [(at: Double, dead: Int)] = []
     private var lastNow: Double?
     /// Finished jobs per second in the whole fleet, the latest last.
     package private(set) var curve: [Double] = []
@@ -68,17 +67,6 @@ package struct History: Sendable {
         if let read = present.first?.now { lastNow = read }
         let known = rates.values.compactMap(\.ended)
         if !known.isEmpty { curve = Array((curve + [known.reduce(0, +)]).suffix(Self.curveMax)) }
-        failures.append((now, snapshot.overview.discardedJobs))
-        while failures.count > 1, failures[1].at <= now - Self.failureWindow { failures.removeFirst() }
-    }
-
-    /// The number of seconds over which failed jobs are counted.
-    static let failureWindow = 60.0
-
-    /// The number of jobs that failed in the last minute, or since the start if that is shorter.
-    package var recentFailures: Int {
-        guard let first = failures.first, let last = failures.last else { return 0 }
-        return max(0, last.dead - first.dead)
     }
 
     /// For a worker that started after the last poll, its counters start at zero at that time.

@@ -7,6 +7,8 @@ package struct ProcessRules {
     private let ledger: LedgerSnapshot?
     private let queues: [BrokerSnapshot.Queue]
 
+    private static let startWorker = "start your own service that handles these jobs, or a worker"
+
     package init(_ ledger: LedgerSnapshot?, _ queues: [BrokerSnapshot.Queue]) {
         (self.ledger, self.queues) = (ledger, queues)
     }
@@ -25,7 +27,7 @@ package struct ProcessRules {
             alarms.append(
                 Alarm(
                     .bad, "There is no leader: retries and scheduled jobs are stuck.",
-                    "start a dispatcher: gaia dispatcher", fault: .leaderAbsent))
+                    "start a dispatcher", command: "gaia dispatcher", link: .scheduled, fault: .leaderAbsent))
         }
         if overview.overdueSeconds >= AlarmThresholds.overdueSeconds {
             // Without a leader, that is the fault. Paused jobs stay due until they are resumed.
@@ -34,7 +36,7 @@ package struct ProcessRules {
                 Alarm(
                     .bad,
                     "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
-                    "check the dispatcher's log and gaia doctor", fault: isFault ? .scheduledOverdue : nil,
+                    "check the dispatcher's log", command: "see also gaia doctor", link: .scheduled, fault: isFault ? .scheduledOverdue : nil,
                     place: "scheduled jobs"))
         }
         return alarms
@@ -58,7 +60,7 @@ package struct ProcessRules {
         guard ledger != nil else { return [] }
         let shown = present.count { !$0.isRelay }
         if shown == 0 {
-            return [Alarm(.bad, "There are no workers: no jobs run.", "start one: gaia worker", fault: .workerAbsent)]
+            return [Alarm(.bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers, fault: .workerAbsent)]
         }
         var alarms: [Alarm] = []
         if let all = ledger?.overview.workers, all > shown,
@@ -68,7 +70,7 @@ package struct ProcessRules {
                 Alarm(
                     .note,
                     "Only \(Format.count(shown)) of \(Format.count(all)) workers are shown; totals leave out the rest.",
-                    "use the dashboards to see all"))
+                    "use the dashboards to see all", link: .workers))
         }
         let lapsed = present.filter { !$0.isRemote && left($0) <= 0 }
         if let longest = lapsed.map({ -left($0) }).max() {
@@ -76,7 +78,7 @@ package struct ProcessRules {
             alarms.append(
                 Alarm(
                     .bad, "\(whose) expired \(Format.span(longest)) ago: other workers take over the jobs.",
-                    "check the process and its host, then restart it"))
+                    "check the process and its host, then restart it", link: .workers))
         }
         let lost = recentlyLost.filter { !$0.isRemote }
         if let latest = lost.compactMap(\.lostSeconds).min() {
@@ -84,7 +86,7 @@ package struct ProcessRules {
                 Alarm(
                     .warning,
                     "\(Format.list(lost.map(\.name))) died \(Format.span(latest)) ago; other workers take over the jobs.",
-                    "check its log and the kernel log, then restart it"))
+                    "check its log and the kernel log, then restart it", link: .workers))
         }
         let stalls = present.compactMap { worker in
             worker.load.compactMap(\.stalledSeconds).max().map { (name: worker.name, seconds: $0) }
@@ -94,7 +96,7 @@ package struct ProcessRules {
                 Alarm(
                     .bad,
                     "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
-                    "look for the reason in its log or its /health/claims, then restart it", fault: .claimsStalled,
+                    "look for the reason in its log or its /health/claims, then restart it", link: .workers, fault: .claimsStalled,
                     place: "worker \(Format.list(stalls.map(\.name)))"))
         }
         let late = present.filter { !$0.isRemote }.filter {
@@ -104,7 +106,7 @@ package struct ProcessRules {
             alarms.append(
                 Alarm(
                     .warning, "No lease renewal from \(Format.list(late.map(\.name))) for \(Format.span(longest)).",
-                    "check its log and its connection to the database"))
+                    "check its log and its connection to the database", link: .workers))
         }
         return alarms
     }
@@ -116,7 +118,7 @@ package struct ProcessRules {
         return [
             Alarm(
                 .warning, "\(Format.list(silent.map(\.name))) stopped sending heartbeats; others get the jobs.",
-                "check the process and its connection to gaia web")
+                "check the process and its connection to gaia web", link: .workers)
         ]
     }
 
@@ -131,12 +133,12 @@ package struct ProcessRules {
                 : (
                     "no worker serves \(name)",
                     backlog.subsystem.isRemote
-                        ? "start gaia web and a pull worker"
-                        : "start one: gaia worker, or your own service that handles these jobs"
+                        ? "start gaia web and a pull worker" : Self.startWorker
                 )
             // Without any worker, that is the fault.
             return Alarm(
                 .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy,
+ command: remedy == Self.startWorker ? "gaia worker" : "", link: .init("Show the backlog", "/backlog"),
                 fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
         }
     }
@@ -164,21 +166,21 @@ package struct ProcessRules {
                         Alarm(
                             .bad,
                             "\(queue.name) has \(Format.count(ready)) requests, but no dispatcher consumes from it.",
-                            "start one: gaia dispatcher"))
+                            "start one", command: "gaia dispatcher", link: .checks))
                 }
             } else if queue.name == FleetBroker.orderedQueue {
                 if ready > 0 {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
-                            "start one: gaia dispatcher; if one runs, check its log"))
+                            "check its log, or start one", command: "gaia dispatcher", link: .checks))
                 }
             } else if let subsystem, let feature = ledger?.offSubsystems[subsystem] {
                 if ready > 0 {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
-                            "remove it from features.off, then restart the processes", fault: .queueUnserved,
+                            "remove it from features.off, then restart the processes", link: .checks, fault: .queueUnserved,
                             place: place))
                 }
             } else if let subsystem, ledger?.isRemote(subsystem) == true {
@@ -186,14 +188,14 @@ package struct ProcessRules {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
-                            "start gaia web; if it runs, check its log", fault: .webAbsent, place: place))
+                            "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place))
                 }
             } else if let subsystem {
                 if consumed.contains(subsystem) {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
-                            "check /health/broker of the workers, then restart them", fault: .consumerMissing,
+                            "check /health/broker of the workers, then restart them", link: .workers, fault: .consumerMissing,
                             place: place))
                 } else if ready > 0 {
                     // Without any worker, that is the fault.
@@ -202,20 +204,20 @@ package struct ProcessRules {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(jobs), but no worker serves \(subsystem).",
-                            "start one: gaia worker, or your own service that handles these jobs",
+                            Self.startWorker, command: "gaia worker", link: .workers,
                             fault: fault, place: place))
                 }
             }
         }
         if !missing.isEmpty {
             let what = missing.count == 1 ? "Missing queue" : "Missing queues"
-            alarms.append(Alarm(.bad, "\(what): \(Format.list(missing)).", "run gaia topology apply"))
+            alarms.append(Alarm(.bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply", link: .checks))
         }
         if let lost = queues.first(where: { $0.name == FleetBroker.unroutableQueue })?.ready, lost > 0 {
             alarms.append(
                 Alarm(
                     .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
-                    "see gaia dead list; a dispatcher handles them if its user can read the queue"))
+                    "a dispatcher handles them if its user can read the queue", command: "see gaia dead list", link: .messages, size: lost))
         }
         return alarms
     }

@@ -187,28 +187,14 @@ extension DeadSession {
         return count
     }
 
-    /// Changes nothing about a message until the broker has confirmed its copy. So this process can die at any step.
     private func publish(
         _ found: ArraySlice<(message: DeadLetter, group: String)>, _ publisher: AMQPPublisher
     ) async throws -> Int {
-        let begin = try await store.now()
-        let outcomes = await publisher.publish(found.compactMap(\.message.original))
-        let confirmed = zip(found, outcomes).filter { $1 == .confirmed }.map(\.0.message)
-        try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
-        for message in confirmed { try await broker.acknowledge(message.delivery.tag) }
-        let failed = outcomes.filter { $0 != .confirmed }
-        if let failure = failed.first {
-            let reason =
-                switch EnqueueOutcome(failure) {
-                case .failed(let text), .unknown(let text): text
-                case .queued: ""
-                }
-            throw ProcessFailure(
-                .workFailed,
-                "\(failed.count) of \(outcomes.count) messages could not be published and stay in their queue: \(reason)"
-            )
-        }
-        return outcomes.count
+        let reasons = try await DeadLetters.replay(found.map(\.message), publisher, broker, store)
+        guard let reason = reasons.first else { return found.count }
+        throw ProcessFailure(
+            .workFailed,
+            "\(reasons.count) of \(found.count) messages could not be published and stay in their queue: \(reason)")
     }
 }
 

@@ -154,8 +154,7 @@ struct DeadSession: Sendable {
         }
         try await store.recordCommand(target.verb("drop"), on: target.name(jobs + ofMessages)) {
             if jobs.isEmpty {
-                try await store.noteDeadLetters(.dropped, of: ofMessages)
-                for message in messages { try await broker.acknowledge(message.delivery.tag) }
+                try await DeadLetters.drop(messages, broker, store)
                 Terminal.print("\(messageCount) deleted")
             } else {
                 var count = 0

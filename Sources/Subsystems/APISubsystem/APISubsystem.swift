@@ -51,11 +51,15 @@ package struct APISubsystem: Subsystem {
             breakers: caller.breakers.statuses(atMost: APIStatus.breakersMax))
     }
 
-    /// One line for each host whose circuit breaker is not closed.
+    /// One line for each host whose circuit breaker is not closed, or where a quarter of the recent calls have failed.
     package var notices: [String] {
-        status.breakers.filter { $0.state != CircuitBreaker.State.closed.rawValue }.map { breaker in
-            "circuit breaker for \(breaker.host) is \(breaker.state)"
-                + (breaker.pauseMilliseconds.map { ", no calls for \($0) ms" } ?? "")
+        status.breakers.compactMap { breaker in
+            guard breaker.state == CircuitBreaker.State.closed.rawValue else {
+                return "circuit breaker for \(breaker.host) is \(breaker.state)"
+                    + (breaker.pauseMilliseconds.map { ", no calls for \($0) ms" } ?? "")
+            }
+            return breaker.failures >= max(10, breaker.calls / 4)
+                ? "\(breaker.failures) of the last \(breaker.calls) calls to \(breaker.host) have failed" : nil
         }
     }
 

@@ -10,8 +10,6 @@ package struct PagePart: Sendable {
     package var actions: [String: @Sendable (PageContext) async throws -> Action] = [:]
     /// Files that pages load, by path. They need no sign-in.
     package var assets: [String: Asset] = [:]
-    /// An alarm whose remedy contains the command gets a link to a page that can do the same.
-    package var remedyLinks: [(command: String, link: HTML)] = []
     /// Describes the feature's own workers in tables of workers; returns nil for others.
     package var workerCells: (@Sendable (PageContext, WorkerRecord, LedgerSnapshot, _ isBrief: Bool) -> WorkerCells?)?
     /// The path of a JavaScript module with which pages follow events. It exports `connect`; see `pages.js`.

@@ -100,16 +100,23 @@ from unnest($1::text[]) p (parent), lateral (
 ) g;
 
 -- name: recentCauses
--- The names of the causes with the most jobs in the last hour. If there are very many, it chooses among the latest.
+-- The largest cause of each type in the last hour, then the largest others, each with the jobs of its type in that hour. It reads the
+-- latest $2 counts and as many changes; `is_all` says whether that was enough.
+-- $1 at most, $2 the most rows
+with counted as materialized (
+    select parent, name, jobs from gaia.cause_count
+    where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 hour' order by minute desc limit $2
+), pending as materialized (select * from gaia.cause_change limit $2)
+select name, (sum(sum(jobs)) over (partition by parent))::int8 as type_jobs,
+    greatest((select count(*) from counted), (select count(*) from pending)) < $2 as is_all
+from (table counted union all select type, left(fingerprint, 12), jobs from pending where minute > now() - interval '1 hour') c
+group by parent, name having sum(jobs) > 0
+order by row_number() over (partition by parent order by sum(jobs) desc, name) > 1, sum(jobs) desc, name
+limit $1;
+
+-- name: indeterminateJobs
 -- $1 at most
-select name from (
-    (select name, jobs from gaia.cause_count where parent = '' and minute < 'infinity' and minute > now() - interval '1 hour'
-        order by minute desc limit 10000)
-    union all
-    select left(fingerprint, 12), jobs from (select * from gaia.cause_change limit 10000) c where minute > now() - interval '1 hour'
-) c
-group by name having sum(jobs) > 0
-order by sum(jobs) desc, name limit $1;
+select subsystem, key from gaia.indeterminate_job order by 1, 2 limit $1;
 
 -- name: discardedGroups
 -- Causes or subgroups that have jobs, the largest first. `ages` are hours before now, and `counts` the jobs of each.
@@ -117,8 +124,10 @@ order by sum(jobs) desc, name limit $1;
 with pending as materialized (select * from gaia.cause_pending where name = any ($1::text[]))
 select n.name, l.type, l.kind, l.code, l.host, l.message, l.at as last_at, c.*,
     (select at from gaia.discarded_with(n.name) order by at limit 1) as first_at
-from (select name, case when length(name) > 12 then left(name, 12) else '' end as parent from unnest($1::text[]) name) n,
-    lateral (select * from gaia.discarded_with(n.name) order by at desc limit 1) l,
+from unnest($1::text[]) n (name),
+    lateral (
+        select *, case when n.name = cause then type else cause end as parent from gaia.discarded_with(n.name) order by at desc limit 1
+    ) l,
     lateral (
         select coalesce(sum(jobs) filter (where age is null), 0)::int8 as jobs,
             coalesce(array_agg(age) filter (where age is not null), '{}') as ages,
@@ -127,9 +136,9 @@ from (select name, case when length(name) > 12 then left(name, 12) else '' end a
             select case when isfinite(minute) then greatest(0, floor(date_part('epoch', now() - minute) / 3600))::int8 end as age,
                 sum(jobs)::int8 as jobs
             from (
-                select minute, jobs from gaia.cause_count where parent = n.parent and name = n.name
+                select minute, jobs from gaia.cause_count where parent = l.parent and name = n.name
                 union all
-                select minute, jobs from pending where parent = n.parent and name = n.name
+                select minute, jobs from pending where parent = l.parent and name = n.name
             ) m
             where minute > now() - interval '24 hours'
             group by 1

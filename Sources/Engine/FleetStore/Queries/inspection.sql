@@ -276,6 +276,8 @@ select
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     (select count(*) from (select from gaia.scheduled_job where reason = 'held' limit $2) a)::int8 as held,
     (select count(*) from (select from gaia.discarded_job limit $2) d)::int8 as discarded_jobs,
+    (select count(*) from (select from gaia.indeterminate_job limit $2) i)::int8 as indeterminate_jobs,
+    (select subsystem || '/' || key from gaia.indeterminate_job order by subsystem, key limit 1) as indeterminate_job,
     (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $2) b)::int8
         as blocked_jobs,
     (select subsystem || '/' || key from gaia.dependency where state = 'blocked' order by subsystem, key limit 1) as blocked_job,

@@ -161,7 +161,7 @@ for each row execute function gaia.note_cause_change();
 create or replace function gaia.cause_rows(type text, fingerprint text, at timestamptz)
 returns table (parent text, name text, minute timestamptz)
 language sql immutable as $$
-    values ('', left(fingerprint, 12), 'infinity'), ('', left(fingerprint, 12), at), (type, left(fingerprint, 12), 'infinity'),
+    values ('', left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), 'infinity'), (type, left(fingerprint, 12), at),
         (left(fingerprint, 12), fingerprint, 'infinity'), (left(fingerprint, 12), fingerprint, at)
 $$;
 

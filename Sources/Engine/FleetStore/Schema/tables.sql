@@ -266,7 +266,7 @@ create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
 
 -- How many rows of gaia.discarded_job each cause and each subgroup has, in all and by minute. Only the leader writes it.
 create table gaia.cause_count (
-    -- For a subgroup, its cause. A cause is listed under '' and under its type.
+    -- For a subgroup, its cause. For a cause, its type; its total is also listed under ''.
     parent text not null,
     name text not null,
     -- 'infinity' for the total.
@@ -275,7 +275,7 @@ create table gaia.cause_count (
     primary key (parent, name, minute)
 );
 create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) where minute = 'infinity';
-create index cause_count_recent on gaia.cause_count (minute) where parent = '' and minute < 'infinity';
+create index cause_count_recent on gaia.cause_count (minute) where length(name) = 12 and minute < 'infinity';
 
 -- Changes of those counts that the leader has not folded yet. So no two jobs wait for the same row.
 create table gaia.cause_change (type text not null, fingerprint text not null, minute timestamptz not null, jobs integer not null)

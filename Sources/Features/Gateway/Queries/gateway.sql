@@ -30,6 +30,22 @@ select json_build_object(
 from gaia.instance
 order by service, name;
 
+-- name: servicesFailing
+-- Services with instances that are failing or doubtful, and those with a route but no instance. The worst first.
+with checks as materialized (select failing from gaia.gateway_check where expires_at > now()), failing as materialized (
+    select id from checks, unnest(failing) id group by id having count(*) = (select count(*) from checks)
+)
+select service, instances, unhealthy from (
+    select service, count(*) as instances,
+        count(*) filter (where service || '/' || name in (table failing) or state = 'doubtful' and service not like 'gaia-%') as unhealthy
+    from gaia.instance where state <> 'draining' group by service
+    union
+    select service, 0, 0 from gaia.route r
+    where service is not null and not exists (select from gaia.instance i where i.service = r.service and i.state <> 'draining')
+) s
+where unhealthy > 0 or instances = 0
+order by instances > unhealthy, unhealthy desc, service limit 20;
+
 -- name: instanceExpire
 -- Removes instances whose lease has ended or whose token can no longer register them, or marks them doubtful. docs/registry.md
 -- explains the rules. Returns both lists, and the milliseconds until the next lease ends.

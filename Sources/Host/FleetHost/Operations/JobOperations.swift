@@ -367,7 +367,8 @@ package struct ListFailures: FleetOperation {
         }
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/failures", needs: .grant(.view), numbers: ["offset", "limit"])
+    package static let endpoint = Endpoint(
+        .get, "/v1/failures", needs: .grant(.view), members: ["of"], numbers: ["offset", "limit"])
     package static let limitMax = 100
     package static let offsetMax = 25_000
     /// A type, for only its causes; or a cause, for its subgroups.

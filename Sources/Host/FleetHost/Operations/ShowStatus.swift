@@ -96,7 +96,7 @@ package struct StatusView: Codable {
     let overdue: Int
     /// Jobs that wait for other jobs, and how many of them are blocked.
     let waiting, blocked: Int
-    /// The alarms of `gaia top`, except those that need several samples.
+    /// The alarms of `gaia top`, the worst first.
     let alarms: [Warning]
     /// What the features have to say, as paragraphs for people.
     let details: [String]
@@ -152,7 +152,7 @@ package struct StatusView: Codable {
                         (
                             $0.name,
                             Worker.Load(
-                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: $0.notices,
+                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: context.hides($0.name) ? [] : $0.notices,
                                 holdings: $0.holdings)
                         )
                     }), mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
@@ -174,7 +174,7 @@ package struct StatusView: Codable {
                 queues: queues.map { .init(name: $0.name, ready: $0.messages, consumers: $0.consumers) }, alarm: alarm),
             at: 0)
         alarms = FleetFrame(snapshot, History(), now: 0, interval: 1).alarms.map {
-            Warning(level: $0.level.rawValue, text: $0.text, remedy: $0.remedy)
+            Warning(level: $0.level.rawValue, text: $0.text(hiding: context.hides), remedy: $0.remedy)
         }
     }
 
