@@ -41,6 +41,8 @@ final class Dashboard: Sendable {
         action("replay group") { try $0.replayGroup() }
         action("stop replay") { $0.stopReplay() }
         action("drop group") { try $0.dropGroup() }
+        action("replay messages") { try $0.replayMessages() }
+        action("drop messages") { try $0.dropMessages() }
         action("cancel run") { $0.cancelRun() }
         action("retry run") { $0.retryRun() }
         action("pause") { $0.pause() }
@@ -58,10 +60,6 @@ final class Dashboard: Sendable {
         action("rotate token") { try await $0.rotateToken() }
         action("remove token") { try await $0.removeToken() }
         action("revoke JWTs") { try $0.revokeUser() }
-        part.remedyLinks = [
-            ("gaia dead", "<a href='/failures'>Show failures</a>"), ("gaia resume", "<a href='/types'>Show pauses</a>"),
-            ("gaia backlog", "<a href='/backlog'>Show backlog</a>"),
-        ]
         part.background = { await self.watch.run { await $0.run() } }
         return part
     }
@@ -80,6 +78,7 @@ final class Dashboard: Sendable {
             PageRoute(
                 "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
+            PageRoute("/problems", needs: .grant(.view), page: { await self.pages($0).problemsPage() }),
             PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
             PageRoute(
                 "/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),

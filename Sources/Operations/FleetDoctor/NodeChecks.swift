@@ -16,7 +16,7 @@ enum NodeChecks {
         return [("memory", Fault.memoryAlarm), ("disk", .diskAlarm)].filter { alarm.contains($0.0) }.map {
             Finding(
                 $1, "broker", "The broker is \(alarm).",
-                remedy: "find the node with rabbitmq-diagnostics alarms, and free \($0) there")
+                remedy: "find the node with rabbitmq-diagnostics alarms, and free \($0) there", advice: "free \($0) on the node")
         }
     }
 
@@ -37,7 +37,7 @@ enum NodeChecks {
             findings.append(
                 Finding(
                     .featureFlag, "broker", "These feature flags are disabled: \(disabled.joined(separator: ", ")).",
-                    remedy: "when all nodes have the same version, run: rabbitmqctl enable_feature_flag all"))
+                    remedy: "when all nodes have the same version, run: rabbitmqctl enable_feature_flag all", advice: "enable them when all nodes have the same version"))
         }
         return findings
     }
@@ -50,7 +50,7 @@ enum NodeChecks {
             return [
                 Finding(
                     .nodeDown, place, "The node belongs to the cluster but is not running.",
-                    remedy: "start it; to remove it for good: rabbitmqctl forget_cluster_node \(node.name)")
+                    remedy: "start it; to remove it for good: rabbitmqctl forget_cluster_node \(node.name)", advice: "start it, or remove it from the cluster")
             ]
         }
         var findings: [Finding] = []
@@ -69,7 +69,7 @@ enum NodeChecks {
     private static func memory(_ node: BrokerState.Node, _ place: String, _ thresholds: Thresholds) -> [Finding] {
         let (used, limit) = (node.memoryUsed ?? 0, node.memoryLimit ?? 0)
         let figures = "The node uses \(megabytes(used)) of \(megabytes(limit)) of memory."
-        let remedy = "add memory, or raise vm_memory_high_watermark; look for growing queues with gaia status"
+        let remedy = "add memory, or raise vm_memory_high_watermark; look for growing queues"
         if node.hasMemoryAlarm { return [Finding(.memoryAlarm, place, figures, remedy: remedy)] }
         guard limit > 0, used > limit * thresholds.memoryShareMax else { return [] }
         return [Finding(.memoryHigh, place, figures, remedy: remedy)]
@@ -81,7 +81,7 @@ enum NodeChecks {
                 ? [Finding(.diskAlarm, place, "The disk is full.", remedy: "free disk space, or add more")] : []
         }
         let figures = "The disk has \(megabytes(free)) free; at \(megabytes(limit)) the broker blocks all publishers."
-        let remedy = "free disk space, or add more; look for growing queues with gaia status"
+        let remedy = "free disk space, or add more; look for growing queues"
         if node.hasDiskAlarm { return [Finding(.diskAlarm, place, figures, remedy: remedy)] }
         guard free < limit + Double(thresholds.diskHeadroomBytesMin) else { return [] }
         return [Finding(.diskLow, place, figures, remedy: remedy)]

@@ -22,13 +22,13 @@ enum QueueChecks {
     private static func deliveryLimit(_ wanted: AMQPQueue, _ traits: QueueTraits, _ place: String) -> [Finding] {
         guard case .int(let limit)? = wanted.arguments["x-delivery-limit"] else { return [] }
         guard let found = traits.least("delivery-limit"), found >= 0 else {
-            return [Finding(.deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: recreate)]
+            return [Finding(.deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: recreate, advice: TopologyChecks.replace)]
         }
         guard found < Double(limit) else { return [] }
         return [
             Finding(
                 .deliveryLimitLow, place, "The delivery limit is \(Int(found)) instead of \(limit).",
-                remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(recreate)")
+                remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(recreate)", advice: TopologyChecks.replace)
         ]
     }
 
@@ -42,19 +42,19 @@ enum QueueChecks {
                     .deadLetterExchange, place,
                     found.map { "The queue dead-letters to \($0) instead of \(exchange)." }
                         ?? "The queue has no dead-letter exchange.",
-                    remedy: recreate))
+                    remedy: recreate, advice: TopologyChecks.replace))
         } else if traits.value("dead-letter-strategy")?.text != "at-least-once" {
             findings.append(
                 Finding(
                     .deadLetterStrategy, place, "The queue dead-letters at most once, not at least once.",
-                    remedy: recreate))
+                    remedy: recreate, advice: TopologyChecks.replace))
         }
         if traits.value("overflow")?.text != "reject-publish" {
             findings.append(
                 Finding(
                     .overflowDrops, place,
                     "The overflow behaviour is \(traits.value("overflow")?.text ?? "drop-head") instead of reject-publish.",
-                    remedy: recreate))
+                    remedy: recreate, advice: TopologyChecks.replace))
         }
         return findings
     }
@@ -68,7 +68,7 @@ enum QueueChecks {
                 .queueUnlimited, place,
                 "The queue has no length limit; the policy \(isIntake ? "gaia-intake" : "gaia-dead-letters") would set one.",
                 remedy:
-                    "run rabbitmqctl import_definitions configs/rabbitmq/definitions.json, or rabbitmqctl set_policy")
+                    "run rabbitmqctl import_definitions configs/rabbitmq/definitions.json, or rabbitmqctl set_policy", advice: "import configs/rabbitmq/definitions.json, or set a policy")
         ]
     }
 

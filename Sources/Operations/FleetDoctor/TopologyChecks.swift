@@ -12,13 +12,14 @@ enum TopologyChecks {
             + topology.bindings.flatMap { binding($0, broker) }
     }
 
+    static let replace = "delete it when it is empty, then apply the topology or import the definitions"
     static let apply =
         "run gaia topology apply as a user with the permission to declare (gaia-admin), or import the definitions"
 
     private static func exchange(_ wanted: AMQPExchange, _ broker: BrokerState) -> [Finding] {
         let place = "exchange \(wanted.name)"
         guard let found = broker.exchanges[wanted.name] else {
-            return [Finding(.exchangeMissing, place, "It does not exist.", remedy: apply)]
+            return [Finding(.exchangeMissing, place, "It does not exist.", remedy: apply, advice: "apply the topology, or import the definitions")]
         }
         guard let traits = found.traits else { return [] }
         guard traits.kind == wanted.kind, traits.isDurable == wanted.durable else {
@@ -26,7 +27,7 @@ enum TopologyChecks {
             return [
                 Finding(
                     .exchangeKind, place, "This is a \(kind) exchange instead of a durable \(wanted.kind) exchange.",
-                    remedy: "delete it, then \(apply)")
+                    remedy: "delete it, then \(apply)", advice: replace)
             ]
         }
         guard case .string(let alternate)? = wanted.arguments["alternate-exchange"], traits.alternate != alternate
@@ -38,21 +39,21 @@ enum TopologyChecks {
                 .alternateExchangeMissing, place,
                 traits.alternate.map { "The alternate exchange is \($0) instead of \(alternate)." }
                     ?? "The exchange has no alternate exchange.",
-                remedy: "delete it, then \(apply); this also restores its bindings")
+                remedy: "delete it, then \(apply); this also restores its bindings", advice: replace)
         ]
     }
 
     private static func queue(_ wanted: AMQPQueue, _ broker: BrokerState) -> [Finding] {
         let place = "queue \(wanted.name)"
         guard let found = broker.queues[wanted.name] else {
-            return [Finding(.queueMissing, place, "It does not exist.", remedy: apply)]
+            return [Finding(.queueMissing, place, "It does not exist.", remedy: apply, advice: "apply the topology, or import the definitions")]
         }
         let single = "x-single-active-consumer"
         if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .truth(true) {
             return [
                 Finding(
                     .queueKind, place, "It has no single active consumer, so groups can lose their order.",
-                    remedy: "wait until a dispatcher has emptied it, delete it, then \(apply)")
+                    remedy: "wait until a dispatcher has emptied it, delete it, then \(apply)", advice: replace)
             ]
         }
         guard let kind = found.traits?.kind, case .string(let type)? = wanted.arguments["x-queue-type"], kind != type
@@ -60,7 +61,7 @@ enum TopologyChecks {
         return [
             Finding(
                 .queueKind, place, "This is a \(kind) queue instead of a \(type) queue.",
-                remedy: "wait until workers have emptied it, delete it, then \(apply)")
+                remedy: "wait until workers have emptied it, delete it, then \(apply)", advice: replace)
         ]
     }
 
@@ -77,7 +78,7 @@ enum TopologyChecks {
         let key = wanted.routingKey.isEmpty ? "" : " with the key \(wanted.routingKey)"
         return [
             Finding(
-                .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).", remedy: apply)
+                .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).", remedy: apply, advice: "apply the topology, or import the definitions")
         ]
     }
 }

@@ -60,7 +60,7 @@ struct OperatorRequestTests {
             try await store.discardFilled(660)
             let cutoff = try await store.now()
             try await store.discardFilled(700)
-            let group = try await store.discardedGroups()[0].fingerprint
+            let group = try await store.discardedGroups()[0].name
             #expect(try await store.startReplay(of: group, by: "ada", before: cutoff, atMost: nil))
             #expect(try await !store.startReplay(of: group, by: "bo", before: cutoff, atMost: nil))
             var term: Int64 = 0

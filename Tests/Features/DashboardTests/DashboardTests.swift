@@ -327,7 +327,7 @@ struct DashboardTests {
             web in
             let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
             try await run(web.fleet, "fail secret", (1...7).map { "k\($0)" })
-            let group = try await store.discardedGroups()[0].fingerprint
+            let group = try await store.discardedGroups()[0].name
             let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
             let confirmed = replay + "&confirmed=yes"
 

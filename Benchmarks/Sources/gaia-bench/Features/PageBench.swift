@@ -51,7 +51,7 @@ struct PageBench: Benchmark {
         let store = lab.store
         try await lab.fill(finished: jobs)
         try await store.discardFilled(max(1, jobs / 50))
-        let group = try await store.discardedGroups()[0].fingerprint
+        let group = try await store.discardedGroups()[0].name
         let job = try await store.discardedJobs(.group(group), atMost: 1)[0].identity
         return [
             "/", "/jobs", "/jobs?key=abc", "/jobs?state=discarded", "/jobs?state=running",

@@ -1,4 +1,3 @@
-import FleetDoctor
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -12,8 +11,7 @@ extension DashboardPages {
     func overviewPage() async -> WebPage {
         let state = await dashboard.watch.use().read()
         let frame = state.frame
-        let errors = Self.findings(state).filter { $0.fault.level == .error }
-        let problems = frame.alarms + errors.map { Alarm(.bad, "\($0.place): \($0.message)", $0.remedy) }
+        let problems = Self.problems(state)
         let isSeen = frame.ledgerAge != nil && frame.brokerAge != nil
         let health: HTML = isSeen ? .badge("No alarms", .good) : .badge("Connecting", .note)
         let leader: HTML =
@@ -25,24 +23,11 @@ extension DashboardPages {
             age: max(frame.ledgerAge ?? state.now, frame.brokerAge ?? state.now),
             content: """
                 <header><h1>Overview</h1><div>\(if: problems.isEmpty, health)\(leader)</div></header>
-                <div id='alarms'>\(alarms(problems))</div>
+                <div id='alarms'>\(alarms(problems, atMost: Self.alarmsMax))</div>
                 \(lastHour(state))
                 \(HTML.section("Queues", "\(figures(frame))\(queues(frame, state))"))
-                <div class='columns'>\(workers)\(events)</div>\(checks(state))
+                <div class='columns'>\(workers)\(events)</div>\(checks(state, Self.findings(state)))
                 """)
-    }
-
-    private func alarms(_ alarms: [Alarm]) -> HTML {
-        let pages = site.parts.flatMap(\.remedyLinks)
-        let shown: [HTML] = alarms.prefix(Self.alarmsMax).map { alarm in
-            let remedy: HTML = alarm.remedy.isEmpty ? "" : "<span>→ \(alarm.remedy, max: 300)</span>"
-            let link = pages.first { alarm.remedy.contains($0.command) }?.link ?? ""
-            return .notice(
-                Tone(rawValue: alarm.level.rawValue) ?? .note, "<b>\(alarm.text, max: 600)</b> \(remedy)\(link)")
-        }
-        let rest = alarms.count - shown.count
-        return
-            "\(for: shown, { $0 })\(if: rest > 0, "<p class='hint'><code>gaia status</code> and <code>gaia doctor</code> show \(rest) more.</p>")"
     }
 
     private func figures(_ frame: FleetFrame) -> HTML {
@@ -101,34 +86,6 @@ extension DashboardPages {
         return .section(
             "Job events", aside: "<span id='events-state' data-keep></span>",
             "<ol id='events' data-script='/events.js?v=\(site.version)' data-keep></ol><p class='empty'>Retries, failures and cancellations appear here as they happen.</p>"
-        )
-    }
-
-    // MARK: The findings of gaia doctor
-
-    /// The first finding of each kind, unless alarms report it too: they are more recent.
-    private static func findings(_ state: FleetWatch.State) -> [Finding] {
-        var seen: Set<Fault> = []
-        return state.doctor.content?.findings.filter { !$0.fault.hasAlarm && seen.insert($0.fault).inserted } ?? []
-    }
-
-    private func checks(_ state: FleetWatch.State) -> HTML {
-        guard let report = state.doctor.content else {
-            return .section("Deployment", "<p class='empty'>Checking …</p>")
-        }
-        let firsts = Self.findings(state)
-        let table = HTML.table(["Finding", "Problem", "Remedy"], firsts, empty: "No problems found.", bytesMax: 15_000)
-        { finding in
-            let others = report.findings.count { $0.fault == finding.fault } - 1
-            return [
-                .badge(finding.fault.code, finding.fault.level == .error ? .bad : .warning),
-                "\(finding.message, max: 600)<small>\(finding.place, max: 200)\(if: others > 0, " and \(others) more")</small>",
-                "\(finding.remedy, max: 600)",
-            ]
-        }
-        return .section(
-            "Deployment", aside: "<code>gaia doctor</code> \(Format.span(state.doctor.age(at: state.now) ?? 0)) ago",
-            "\(table)\(for: report.unreachable + report.notChecked, { "<p class='hint'>Not checked: \($0, max: 400)</p>" })"
         )
     }
 }

@@ -1,0 +1,75 @@
+import FleetDoctor
+import FleetModel
+import FleetPages
+import FleetStatus
+
+/// The alarms, and the findings of `gaia doctor`. Pages show their advice and a link, and never their commands.
+extension DashboardPages {
+    private static let findingsMax = 100
+
+    /// All of them, or the findings with one code.
+    func problemsPage() async -> WebPage {
+        let state = await dashboard.watch.use().read()
+        let code = self["code"]
+        let findings = (state.doctor.content?.findings ?? []).filter { code.isEmpty || $0.fault.code == code }
+        let summary: HTML = """
+            <p id='explanation'>\(findings.first?.fault.summary ?? "The latest check has no such finding.") \
+            <a href='/problems'>All problems</a></p>
+            """
+        let list: HTML = "<div id='alarms'>\(alarms(state.frame.alarms, atMost: Self.findingsMax))</div>"
+        return WebPage(
+            title: "Problems", menu: "/", refresh: 2,
+            content: "<header><h1>Problems</h1></header>\(code.isEmpty ? list : summary)\(checks(state, findings))")
+    }
+
+    /// The alarms and the errors among the findings, the worst first.
+    static func problems(_ state: FleetWatch.State) -> [Alarm] {
+        let alarms = state.frame.alarms
+        let errors = findings(state).filter { $0.fault.level == .error }.map {
+            Alarm(
+                .bad, "\($0.place): \($0.message)", $0.advice,
+                link: Alarm.Link("Show the finding", "/problems", ["code": $0.fault.code]))
+        }
+        return alarms.filter { $0.level == .bad } + errors + alarms.filter { $0.level != .bad }
+    }
+
+    func alarms(_ alarms: [Alarm], atMost limit: Int) -> HTML {
+        let shown: [HTML] = alarms.prefix(limit).map { alarm in
+            .notice(
+                Tone(rawValue: alarm.level.rawValue) ?? .note,
+                """
+                <b>\(alarm.text(hiding: settings.hides), max: 600)</b> \(if: !alarm.advice.isEmpty, "<span>→ \(alarm.advice, max: 300)</span>")\
+                <a href='\(address(alarm.link.path, alarm.link.query))'>\(alarm.link.title)</a>
+                """)
+        }
+        let rest = alarms.count - shown.count
+        return "\(for: shown, { $0 })\(if: rest > 0, "<p class='hint'><a href='/problems'>\(rest) more</a></p>")"
+    }
+
+    /// The first finding of each kind, unless alarms report it too: they are more recent.
+    static func findings(_ state: FleetWatch.State) -> [Finding] {
+        var seen: Set<Fault> = []
+        return state.doctor.content?.findings.filter { !$0.fault.hasAlarm && seen.insert($0.fault).inserted } ?? []
+    }
+
+    func checks(_ state: FleetWatch.State, _ findings: [Finding]) -> HTML {
+        guard let report = state.doctor.content else {
+            return .section("Deployment", "<p class='empty'>Checking …</p>")
+        }
+        let table = HTML.table(["Finding", "Problem", "Remedy"], findings, empty: "No problems found.", bytesMax: 30_000) {
+            finding in
+            let fault = finding.fault
+            let others = report.findings.count { $0.fault == fault } - findings.count { $0.fault == fault }
+            let badge = HTML.badge(fault.code, fault.level == .error ? .bad : .warning)
+            return [
+                "<a href='\(address("/problems", ["code": fault.code]))'>\(badge)</a>",
+                "\(finding.message, max: 600)<small>\(finding.place, max: 200)\(if: others > 0, " and \(others) more")</small>",
+                "\(finding.advice, max: 600)",
+            ]
+        }
+        return .section(
+            "Deployment", aside: "Checked \(Format.span(state.doctor.age(at: state.now) ?? 0)) ago",
+            "\(table)\(for: report.unreachable + report.notChecked, { "<p class='hint'>Not checked: \($0, max: 400)</p>" })"
+        )
+    }
+}
