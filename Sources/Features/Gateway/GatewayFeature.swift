@@ -44,11 +44,9 @@ package struct GatewayFeature: Feature {
         var part = RoutesPage.part(settings.features)
         part.routes.insert(ServicesPage.route, at: 0)
         return part
-    package func status(_: FleetConfiguration) -> (any StatusPart)? { RegistryStatus() }
-
-    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
-        PagePart(routes: [ServicesPage.route])
     }
+
+    package func status(_: FleetConfiguration) -> (any StatusPart)? { RegistryStatus() }
 
     package var commands: [any ParsableCommand.Type] {
         [GatewayCommand.self, ServiceCommand.self, RouteCommand.self]
