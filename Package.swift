@@ -476,7 +476,8 @@ let package = Package(
             "gaia-lab",
             process + [
                 "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
-                "FleetChaos", "FleetLab", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient", arguments,
+                "FleetChaos", "FleetLab", "FleetDoctor", "APISubsystem", "FleetWeb", "FleetHTTP", "CurlClient",
+                arguments,
             ], linkerSettings: deployed),
 
         lab.tests("FleetStackTests", ["FleetStack", "TestSupport"]),

@@ -248,7 +248,9 @@ services:
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-docker.io/prom/prometheus:latest}
+    command: [--config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus, --web.user-assets=/etc/prometheus/docs]
     volumes:
+      - ../docs:/etc/prometheus/docs:ro
       - ./prometheus/prometheus.yaml:/etc/prometheus/prometheus.yml:ro
       - ../configs/prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
       - prometheus:/prometheus

@@ -3,7 +3,7 @@ rule_files: [alerts.yml]
 evaluation_interval: 30s
 tests:
   # GaiaJobErrors
-  - interval: 1m
+  - <<: &usual {interval: 1m, external_labels: {gaia_docs: "https://example.org/docs"}}
     input_series:
       - series: 'gaia_jobs_total{subsystem="api",type="api.request.v1",outcome="succeeded"}'
         values: '0+98x60'
@@ -18,11 +18,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, subsystem: api}
             exp_annotations:
-              summary: "More than 1 % of the api jobs fail"
-              description: "2% of the jobs in the last five minutes failed."
-              runbook_url: "docs/monitoring.md#gaiajoberrors"
+              summary: "More than 1 % of the api jobs are discarded"
+              description: "2% of the jobs in the last five minutes were discarded or are indeterminate."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiajoberrors"
   # GaiaJobErrorsOfPrograms
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_jobs_total{subsystem="browser",type="browser.visit.v1",outcome="succeeded"}'
         values: '0+9x60'
@@ -37,11 +37,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, subsystem: browser}
             exp_annotations:
-              summary: "More than 5 % of the browser jobs fail"
-              description: "10% of the jobs in the last five minutes failed."
-              runbook_url: "docs/monitoring.md#gaiajoberrorsofprograms"
+              summary: "More than 5 % of the browser jobs are discarded"
+              description: "10% of the jobs in the last five minutes were discarded or are indeterminate."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiajoberrorsofprograms"
   # GaiaJobIndeterminate
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_jobs_total{subsystem="process",type="process.run.v1",outcome="indeterminate"}'
         values: '0 0 0 0 0 1x30'
@@ -56,9 +56,9 @@ tests:
             exp_annotations:
               summary: "A process job may or may not have taken effect: an operator must decide"
               description: "Find it with gaia dead list, then decide with gaia job resolve."
-              runbook_url: "docs/monitoring.md#gaiajobindeterminate"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiajobindeterminate"
   # GaiaJobsBlocked
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_blocked_jobs{instance="d"}'
         values: '0 0 2x30'
@@ -71,11 +71,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Jobs are blocked because an upstream job has failed: an operator must decide"
+              summary: "Jobs are blocked because an upstream job did not succeed: an operator must decide"
               description: "gaia status names one of them, and gaia job explain says what to do."
-              runbook_url: "docs/monitoring.md#gaiajobsblocked"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiajobsblocked"
   # GaiaGroupsBlocked
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_backlog_blocked_groups{instance="d",subsystem="mail"}'
         values: '0 0 2x30'
@@ -88,11 +88,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, subsystem: mail}
             exp_annotations:
-              summary: "Groups of mail are blocked by failed jobs: an operator must decide"
+              summary: "Groups of mail are blocked by discarded jobs: an operator must decide"
               description: "gaia backlog list names the jobs. Replay or skip them."
-              runbook_url: "docs/monitoring.md#gaiagroupsblocked"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiagroupsblocked"
   # GaiaBacklogUnserved
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_backlog_unserved_types{instance="d",subsystem="mail"}'
         values: '0 0 2x30'
@@ -107,9 +107,9 @@ tests:
             exp_annotations:
               summary: "Jobs wait in the backlog of mail, but no live worker runs their type"
               description: "gaia status names the type. Start a worker that has it."
-              runbook_url: "docs/monitoring.md#gaiabacklogunserved"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiabacklogunserved"
   # GaiaRetryStorm
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_jobs_total{subsystem="api",type="t",outcome="succeeded"}'
         values: '0+5x60'
@@ -126,51 +126,9 @@ tests:
             exp_annotations:
               summary: "More than 30 % of the api attempts fail and are retried"
               description: "A service that they need may be down. gaia dead list and the subsystem's dashboard show the errors."
-              runbook_url: "docs/monitoring.md#gaiaretrystorm"
-  # GaiaApiSlow
-  - interval: 1m
-    input_series:
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",stage="run",le="0.1"}'
-        values: '0+1x60'
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",stage="run",le="0.25"}'
-        values: '0+10x60'
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="api",stage="run",le="+Inf"}'
-        values: '0+10x60'
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: GaiaApiSlow
-        exp_alerts: []
-      - eval_time: 16m
-        alertname: GaiaApiSlow
-        exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations:
-              summary: "HTTP calls take longer than 100 ms at the 95th percentile"
-              description: "241.7ms."
-              runbook_url: "docs/monitoring.md#gaiaapislow"
-  # GaiaFileSlow
-  - interval: 1m
-    input_series:
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",stage="run",le="0.5"}'
-        values: '0+1x60'
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",stage="run",le="1"}'
-        values: '0+10x60'
-      - series: 'gaia_job_stage_seconds_bucket{subsystem="file",stage="run",le="+Inf"}'
-        values: '0+10x60'
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: GaiaFileSlow
-        exp_alerts: []
-      - eval_time: 16m
-        alertname: GaiaFileSlow
-        exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations:
-              summary: "File operations take longer than 500 ms at the 95th percentile"
-              description: "972.2ms."
-              runbook_url: "docs/monitoring.md#gaiafileslow"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaretrystorm"
   # GaiaQueueOld
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_job_stage_seconds_bucket{subsystem="api",stage="queued",le="30"}'
         values: '0+1x60'
@@ -189,9 +147,9 @@ tests:
             exp_annotations:
               summary: "Jobs of api wait in their queue for more than 30 s"
               description: "Add workers, or check whether the existing ones are stuck."
-              runbook_url: "docs/monitoring.md#gaiaqueueold"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaqueueold"
   # GaiaNoConsumer
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'rabbitmq_detailed_queue_messages_ready{vhost="gaia",queue="gaia.jobs.api",instance="r"}'
         values: '3x30'
@@ -213,9 +171,9 @@ tests:
             exp_annotations:
               summary: "Messages wait in gaia.jobs.api, but it has no consumer"
               description: "Start a worker, gaia web for a pull subsystem, or a dispatcher for gaia.enqueue and gaia.ordered. If one is running, check its GET /readyz?verbose."
-              runbook_url: "docs/monitoring.md#gaianoconsumer"
+              runbook_url: "https://example.org/docs/monitoring.md#gaianoconsumer"
   # GaiaUnroutable
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'rabbitmq_detailed_queue_messages_ready{vhost="gaia",queue="gaia.unroutable"}'
         values: '0 0 1x20'
@@ -230,9 +188,9 @@ tests:
             exp_annotations:
               summary: "Jobs were published, but there is no queue for them"
               description: "gaia dead list shows them. Correct the job type in the producer, or start workers for the subsystem."
-              runbook_url: "docs/monitoring.md#gaiaunroutable"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaunroutable"
   # GaiaDeadLetters
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'rabbitmq_detailed_queue_messages_ready{vhost="gaia",queue="gaia.dead"}'
         values: '1x20'
@@ -247,9 +205,10 @@ tests:
             exp_annotations:
               summary: "Messages were dead-lettered because no worker could run them"
               description: "gaia dead list shows them with the reasons."
-              runbook_url: "docs/monitoring.md#gaiadeadletters"
-  # GaiaLinkDown
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadeadletters"
+  # GaiaLinkDown, and a link without gaia_docs
   - interval: 1m
+    external_url: http://prometheus:9090
     input_series:
       - series: 'gaia_broker_link_up{instance="w",part="worker",role="publish"}'
         values: '0x10'
@@ -264,9 +223,9 @@ tests:
             exp_annotations:
               summary: "w has had no connection to the broker for a minute"
               description: "The connection: worker, publish."
-              runbook_url: "docs/monitoring.md#gaialinkdown"
+              runbook_url: "http://prometheus:9090/user/monitoring.md#gaialinkdown"
   # GaiaLinkFlapping
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_broker_losses_total{instance="w",part="worker",role="publish"}'
         values: '0+1x30'
@@ -281,9 +240,9 @@ tests:
             exp_annotations:
               summary: "w keeps losing its connection to the broker"
               description: "Check the broker's log and the network."
-              runbook_url: "docs/monitoring.md#gaialinkflapping"
+              runbook_url: "https://example.org/docs/monitoring.md#gaialinkflapping"
   # GaiaPublishingBlocked
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_broker_blocked_seconds_total{instance="w",part="worker",role="publish"}'
         values: '0+60x30'
@@ -298,9 +257,9 @@ tests:
             exp_annotations:
               summary: "The broker blocks publishing because of an alarm"
               description: "A node is low on memory or disk space. rabbitmq-diagnostics alarms shows which."
-              runbook_url: "docs/monitoring.md#gaiapublishingblocked"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiapublishingblocked"
   # GaiaPublishingRefused
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_broker_published_total{instance="w",part="worker",outcome="refused"}'
         values: '0+60x30'
@@ -315,9 +274,9 @@ tests:
             exp_annotations:
               summary: "The broker rejects messages from w"
               description: "The worker keeps the results and publishes them again. Its log has the reason."
-              runbook_url: "docs/monitoring.md#gaiapublishingrefused"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiapublishingrefused"
   # GaiaNoLeader
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_dispatcher_leads{instance="d"}'
         values: '0x10'
@@ -332,9 +291,9 @@ tests:
             exp_annotations:
               summary: "No dispatcher leads, so delayed jobs, retries and jobs of dead workers wait"
               description: "Start a dispatcher. If some are running, check their logs."
-              runbook_url: "docs/monitoring.md#gaianoleader"
+              runbook_url: "https://example.org/docs/monitoring.md#gaianoleader"
   # GaiaLeaderFlapping
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_dispatcher_terms_total{instance="d"}'
         values: '0+1x30'
@@ -349,9 +308,9 @@ tests:
             exp_annotations:
               summary: "The leading dispatcher keeps changing"
               description: "It loses its connection to the database. Check the network and the dispatchers' logs."
-              runbook_url: "docs/monitoring.md#gaialeaderflapping"
+              runbook_url: "https://example.org/docs/monitoring.md#gaialeaderflapping"
   # GaiaDutyStuck
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_dispatcher_duty_age_seconds{instance="d",duty="retain"}'
         values: '200x20'
@@ -366,9 +325,9 @@ tests:
             exp_annotations:
               summary: "The leader's task retain has not succeeded for minutes"
               description: "The dispatcher's log has the error."
-              runbook_url: "docs/monitoring.md#gaiadutystuck"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadutystuck"
   # GaiaOverdue
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_overdue_seconds{instance="d"}'
         values: '60x20'
@@ -383,9 +342,9 @@ tests:
             exp_annotations:
               summary: "Jobs that are due are not published"
               description: "For 1m 0s. The broker rejects them, or the dispatcher is too slow."
-              runbook_url: "docs/monitoring.md#gaiaoverdue"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaoverdue"
   # GaiaOffersStuck
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_stuck_offer_seconds{instance="d"}'
         values: '0+60x20'
@@ -400,9 +359,9 @@ tests:
             exp_annotations:
               summary: "Tasks wait, but no live session can take them"
               description: "gaia status says why. Start a session with the capabilities that they need."
-              runbook_url: docs/monitoring.md#gaiaoffersstuck
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaoffersstuck"
   # GaiaScheduleLate
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_schedule_late_seconds{instance="d"}'
         values: '90x20'
@@ -417,9 +376,9 @@ tests:
             exp_annotations:
               summary: "A schedule is late"
               description: "gaia cron list shows which one."
-              runbook_url: "docs/monitoring.md#gaiaschedulelate"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaschedulelate"
   # GaiaScheduleSkipping
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_schedules_skipping{instance="d"}'
         values: '1x20'
@@ -434,9 +393,9 @@ tests:
             exp_annotations:
               summary: "A schedule skips ticks or is held up"
               description: "gaia status shows which one."
-              runbook_url: "docs/monitoring.md#gaiascheduleskipping"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiascheduleskipping"
   # GaiaRescueStorm
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_dispatcher_jobs_total{instance="d",what="workers-ended"}'
         values: '0+1x30'
@@ -451,9 +410,9 @@ tests:
             exp_annotations:
               summary: "Several workers have died"
               description: "A job may crash them. Check rescued jobs with gaia job explain, and the kernel's log."
-              runbook_url: "docs/monitoring.md#gaiarescuestorm"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiarescuestorm"
   # GaiaLeaseLost
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_worker_lease_losses_total{instance="w"}'
         values: '0 0 0 1x20'
@@ -468,9 +427,10 @@ tests:
             exp_annotations:
               summary: "w lost its lease and cancelled its jobs"
               description: "The database did not answer for longer than worker.lease_ms, or the machine was suspended."
-              runbook_url: "docs/monitoring.md#gaialeaselost"
+              runbook_url: "https://example.org/docs/monitoring.md#gaialeaselost"
   # GaiaClaimsStalled
   - interval: 30s
+    external_labels: {gaia_docs: "https://example.org/docs"}
     input_series:
       - series: 'gaia_worker_claims_stalled_seconds{instance="w"}'
         values: '0 0 0 0 12 42 72 102 132'
@@ -485,9 +445,9 @@ tests:
             exp_annotations:
               summary: "w has received jobs but does not claim them"
               description: "Its GET /health/claims says why. Restart it if the database and the broker are healthy."
-              runbook_url: "docs/monitoring.md#gaiaclaimsstalled"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaclaimsstalled"
   # GaiaSlotsExhausted
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_worker_busy{instance="w",subsystem="api"}'
         values: '20x40'
@@ -506,9 +466,9 @@ tests:
             exp_annotations:
               summary: "All slots for api of w have been busy for 15 minutes"
               description: "Add workers, or more slots (worker.slots)."
-              runbook_url: "docs/monitoring.md#gaiaslotsexhausted"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaslotsexhausted"
   # GaiaTargetDown
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'up{job="gaia",instance="w"}'
         values: '0x10'
@@ -523,9 +483,9 @@ tests:
             exp_annotations:
               summary: "w does not answer Prometheus"
               description: "It is down, or Prometheus has a different token than admin.token."
-              runbook_url: "docs/monitoring.md#gaiatargetdown"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiatargetdown"
   # GaiaMemoryHigh
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'process_resident_memory_bytes{job="gaia",instance="w"}'
         values: '2000000000x30'
@@ -540,9 +500,9 @@ tests:
             exp_annotations:
               summary: "w uses more than 1 GB"
               description: "1.863GiB. A worker with a few hundred slots needs less than 100 MB."
-              runbook_url: "docs/monitoring.md#gaiamemoryhigh"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiamemoryhigh"
   # GaiaDescriptorsHigh
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'process_open_fds{job="gaia",instance="w"}'
         values: '900x20'
@@ -559,9 +519,9 @@ tests:
             exp_annotations:
               summary: "w has used most of its file descriptors"
               description: "Raise its limit (LimitNOFILE), or lower its slots."
-              runbook_url: "docs/monitoring.md#gaiadescriptorshigh"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadescriptorshigh"
   # GaiaSeriesRefused
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_metrics_refused_total{instance="w"}'
         values: '0 0 5x20'
@@ -576,9 +536,9 @@ tests:
             exp_annotations:
               summary: "w has too many metrics and drops some"
               description: "A label has too many values. Check the metrics that you added last."
-              runbook_url: "docs/monitoring.md#gaiaseriesrefused"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaseriesrefused"
   # GaiaDatabaseWaiting
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_database_waiting{instance="w",part="worker"}'
         values: '20x20'
@@ -593,9 +553,9 @@ tests:
             exp_annotations:
               summary: "Calls of w wait for a connection to the database"
               description: "Raise database.pool_size, or check why statements are slow."
-              runbook_url: "docs/monitoring.md#gaiadatabasewaiting"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadatabasewaiting"
   # GaiaDatabaseSlow
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_database_seconds_bucket{le="0.25"}'
         values: '0+1x60'
@@ -614,9 +574,9 @@ tests:
             exp_annotations:
               summary: "The database answers slowly"
               description: "The 95th percentile is 486.1ms."
-              runbook_url: "docs/monitoring.md#gaiadatabaseslow"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadatabaseslow"
   # GaiaDatabaseUnreachable
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_database_failures_total{instance="w",part="worker"}'
         values: '0+5x20'
@@ -631,9 +591,9 @@ tests:
             exp_annotations:
               summary: "The database does not answer w"
               description: "Check that the database is running, and check the network."
-              runbook_url: "docs/monitoring.md#gaiadatabaseunreachable"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadatabaseunreachable"
   # GaiaDatabaseWentBack
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_database_failovers{instance="d"}'
         values: '0x5 1x10'
@@ -648,9 +608,9 @@ tests:
             exp_annotations:
               summary: "The database has failed over or was restored, and may have lost commits"
               description: "gaia status says since when. Jobs from that time can run again, or be missing."
-              runbook_url: "docs/monitoring.md#gaiadatabasewentback"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiadatabasewentback"
   # GaiaSessionsHigh
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_database_sessions{instance="d"}'
         values: '90x20'
@@ -667,9 +627,9 @@ tests:
             exp_annotations:
               summary: "The database has few connections left"
               description: "Raise max_connections or lower database.pool_size; docs/database.md says how many connections a process has."
-              runbook_url: "docs/monitoring.md#gaiasessionshigh"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiasessionshigh"
   # GaiaTransactionOld
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_database_transaction_seconds{instance="d"}'
         values: '600x20'
@@ -684,9 +644,9 @@ tests:
             exp_annotations:
               summary: "A transaction has been open for minutes"
               description: "It prevents vacuum from cleaning up, so the ledger grows. Find it in pg_stat_activity."
-              runbook_url: "docs/monitoring.md#gaiatransactionold"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiatransactionold"
   # GaiaTransactionIDs
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_fleet_database_transaction_ids{instance="d"}'
         values: '1200000000x30'
@@ -701,9 +661,9 @@ tests:
             exp_annotations:
               summary: "The database has used half of its transaction ids"
               description: "Vacuum does not keep up. Check for old transactions, and check autovacuum's log."
-              runbook_url: "docs/monitoring.md#gaiatransactionids"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiatransactionids"
   # GaiaBreakerOpen
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_api_breakers{instance="w",state="open"}'
         values: '1x20'
@@ -718,9 +678,9 @@ tests:
             exp_annotations:
               summary: "A host fails so often that HTTP calls to it are paused"
               description: "gaia status shows which one."
-              runbook_url: "docs/monitoring.md#gaiabreakeropen"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiabreakeropen"
   # GaiaApiPoolFull
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_api_pool_utilisation{instance="w"}'
         values: '1x30'
@@ -735,9 +695,9 @@ tests:
             exp_annotations:
               summary: "Nearly all HTTP connections of w are in use"
               description: "Add workers, or raise api.connections."
-              runbook_url: "docs/monitoring.md#gaiaapipoolfull"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaapipoolfull"
   # GaiaBrowserCrashes
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_browser_crashes_total{instance="w",what="tab"}'
         values: '0+1x30'
@@ -752,9 +712,9 @@ tests:
             exp_annotations:
               summary: "Browsers of w crash or hang"
               description: "The machine may be low on memory. Check browser.instance_bytes."
-              runbook_url: "docs/monitoring.md#gaiabrowsercrashes"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiabrowsercrashes"
   # GaiaBrowserStarved
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_browser_waiting{instance="w"}'
         values: '9x30'
@@ -769,9 +729,9 @@ tests:
             exp_annotations:
               summary: "Browser jobs of w wait for a tab"
               description: "Add workers, or raise browser.tabs."
-              runbook_url: "docs/monitoring.md#gaiabrowserstarved"
+              runbook_url: "https://example.org/docs/monitoring.md#gaiabrowserstarved"
   # GaiaNameCacheCold
-  - interval: 1m
+  - <<: *usual
     input_series:
       - series: 'gaia_network_name_questions_total{source="hit"}'
         values: '0+60x60'
@@ -788,4 +748,215 @@ tests:
             exp_annotations:
               summary: "The cache answers fewer than 80 % of the name lookups"
               description: "Few names repeat, their time to live is short, or the cache is too small."
-              runbook_url: "docs/monitoring.md#gaianamecachecold"
+              runbook_url: "https://example.org/docs/monitoring.md#gaianamecachecold"
+  # GaiaBacklogOld
+  - <<: *usual
+    input_series:
+      - series: 'gaia_backlog_oldest_seconds{subsystem="mail"}'
+        values: '0+60x30'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: GaiaBacklogOld
+        exp_alerts: []
+      - eval_time: 17m
+        alertname: GaiaBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: "mail"}
+            exp_annotations:
+              summary: "A job has been ready in the backlog of mail for more than ten minutes"
+              description: "It has waited 17m 0s. Add workers, or check whether they are stuck."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiabacklogold"
+  # GaiaWebErrors
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_requests_total{instance="w",route="/v1/jobs",status="202"}'
+        values: '0+90x30'
+      - series: 'gaia_web_requests_total{instance="w",route="/v1/jobs",status="503"}'
+        values: '0+10x30'
+      - series: 'gaia_web_requests_total{instance="w",route="/healthz",status="200"}'
+        values: '0+900x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: GaiaWebErrors
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaWebErrors
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "w"}
+            exp_annotations:
+              summary: "w answers more than 5 % of its requests with 5xx"
+              description: "10% in the last five minutes."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiaweberrors"
+  # GaiaWebSlow
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_request_seconds_bucket{method="POST",route="/v1/jobs",le="2.5"}'
+        values: '0x30'
+      - series: 'gaia_web_request_seconds_bucket{method="POST",route="/v1/jobs",le="5"}'
+        values: '0+10x30'
+      - series: 'gaia_web_request_seconds_bucket{method="POST",route="/v1/jobs",le="+Inf"}'
+        values: '0+10x30'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: GaiaWebSlow
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaWebSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, method: "POST", route: "/v1/jobs"}
+            exp_annotations:
+              summary: "POST /v1/jobs takes longer than 2.5 s"
+              description: "The 95th percentile is 4.875s. Requests that ask to wait do not count."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiawebslow"
+  # GaiaWebFull
+  - <<: *usual
+    input_series:
+      - series: 'gaia_web_utilisation{instance="w",bound="waits"}'
+        values: '0.5 0.5 0.9x30'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: GaiaWebFull
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: GaiaWebFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "w", bound: "waits"}
+            exp_annotations:
+              summary: "w is close to its bound for waits"
+              description: "It will soon refuse requests. Start another gaia web, or raise the bound."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiawebfull"
+  # GaiaGatewayErrors
+  - <<: *usual
+    input_series:
+      - series: 'haproxy_frontend_http_responses_total{instance="g",proxy="gateway",code="2xx"}'
+        values: '0+90x30'
+      - series: 'haproxy_frontend_http_responses_total{instance="g",proxy="gateway",code="5xx"}'
+        values: '0+10x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: GaiaGatewayErrors
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaGatewayErrors
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "g"}
+            exp_annotations:
+              summary: "The gateway g answers more than 5 % of its requests with 5xx"
+              description: "10% in the last five minutes."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiagatewayerrors"
+  # GaiaGatewayNoInstance
+  - <<: *usual
+    input_series:
+      - series: 'haproxy_backend_active_servers{job="haproxy",proxy="gaia-web"}'
+        values: '1 1 0x30'
+      - series: 'haproxy_backend_active_servers{job="haproxy",proxy="gaia-table-clients"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: GaiaGatewayNoInstance
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: GaiaGatewayNoInstance
+        exp_alerts:
+          - exp_labels: {severity: critical, proxy: "gaia-web"}
+            exp_annotations:
+              summary: "A gateway has no healthy instance of gaia-web"
+              description: "Requests for this service fail. Start an instance, or check its health path."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiagatewaynoinstance"
+  # GaiaGatewayFull
+  - <<: *usual
+    input_series:
+      - series: 'haproxy_frontend_current_sessions{instance="g",proxy="gateway"}'
+        values: '50 50 90x30'
+      - series: 'haproxy_frontend_limit_sessions{instance="g",proxy="gateway"}'
+        values: '100x32'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: GaiaGatewayFull
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: GaiaGatewayFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "g"}
+            exp_annotations:
+              summary: "The gateway g has used most of its connections"
+              description: "Start another gateway, or raise gateway.connections."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiagatewayfull"
+  # GaiaMemorySearchDegraded
+  - <<: *usual
+    input_series:
+      - series: 'gaia_memory_search_fallbacks_total'
+        values: '0+5x30'
+      - series: 'gaia_memory_searches_total{mode="text"}'
+        values: '0+10x30'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: GaiaMemorySearchDegraded
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaMemorySearchDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Searches for memories use only the text, because the embedding service fails"
+              description: "50% of the searches in the last five minutes."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiamemorysearchdegraded"
+  # GaiaMemoryEmbeddingStuck
+  - <<: *usual
+    input_series:
+      - series: 'gaia_jobs_total{type="memory.embed.v1",outcome="retried"}'
+        values: '0+1x60'
+      - series: 'gaia_jobs_total{type="memory.embed.v1",outcome="succeeded"}'
+        values: '0+1x10 10x50'
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: GaiaMemoryEmbeddingStuck
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: GaiaMemoryEmbeddingStuck
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "New memories are not embedded"
+              description: "Every attempt of memory.embed.v1 fails, so searches find new memories only by their text."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiamemoryembeddingstuck"
+  # GaiaUsabilityEventsRejected
+  - <<: *usual
+    input_series:
+      - series: 'gaia_usability_events_total{outcome="stored"}'
+        values: '0+90x30'
+      - series: 'gaia_usability_events_total{outcome="rejected"}'
+        values: '0+10x30'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: GaiaUsabilityEventsRejected
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: GaiaUsabilityEventsRejected
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "More than 5 % of the events of learners are rejected"
+              description: "10% in the last five minutes. An application sends invalid events."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiausabilityeventsrejected"
+  # GaiaUsabilityLate
+  - <<: *usual
+    input_series:
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="usability",stage="queued",le="10"}'
+        values: '0x30'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="usability",stage="queued",le="30"}'
+        values: '0+10x30'
+      - series: 'gaia_job_stage_seconds_bucket{subsystem="usability",stage="queued",le="+Inf"}'
+        values: '0+10x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: GaiaUsabilityLate
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaUsabilityLate
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Events of learners wait for more than 10 s, so teachers are told late"
+              description: "The 95th percentile is 29s."
+              runbook_url: "https://example.org/docs/monitoring.md#gaiausabilitylate"

@@ -2,6 +2,8 @@
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
+  # The runbook links of alerts begin with this. Prometheus itself serves the runbook there (services.yaml).
+  external_labels: {gaia_docs: "http://localhost:9090/user"}
 
 rule_files: [/etc/prometheus/alerts.yml]
 

@@ -22,6 +22,11 @@ package enum MetricCatalogue {
         "gaia_enqueue_jobs_total": "Jobs in enqueue requests over AMQP, by outcome.",
         "gaia_enqueue_requests_total": "Enqueue requests over AMQP, by whether they were valid.",
 
+        // gaia web
+        "gaia_web_requests_total": "HTTP requests that were answered, by route, method and status.",
+        "gaia_web_request_seconds":
+            "Time until the head of a response was ready. Without requests that ask to wait, and without status 4xx.",
+
         // api
         "gaia_api_requests_total": "HTTP calls that ended, by outcome.",
         "gaia_api_errors_total": "HTTP calls that failed, by cause.",

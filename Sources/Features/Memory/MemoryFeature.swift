@@ -29,6 +29,7 @@ package struct MemoryFeature: Feature {
     package let internalTypes = [EmbedParameters.type.name]
     package let metrics = [
         "gaia_memory_searches_total": "Searches for memories, by how they were answered: text, vector or fused.",
+        "gaia_memory_search_fallbacks_total": "Searches that used only the text, because the embedding service failed.",
         "gaia_memory_embeddings_total":
             "Memories that were sent to the embedding service, by outcome: embedded or refused.",
     ]

@@ -19,7 +19,7 @@ package final class MemoryStore: Sendable {
     /// Nil without models.
     let embedder: Embedder?
     let cache: VectorCache
-    let metrics: any MetricsFactory
+    let metrics: MemoryMetrics
     let pool: @Sendable () -> PostgresPool
     private let logger: Logger
     private let isCommand: Bool
@@ -38,7 +38,9 @@ package final class MemoryStore: Sendable {
         _ settings: MemorySettings, api: APISettings = APISettings(), metrics: any MetricsFactory, logger: Logger,
         isCommand: Bool = false, pool: @escaping @Sendable () -> PostgresPool
     ) throws {
-        (self.settings, self.metrics, self.logger, self.pool) = (settings, metrics, logger, pool)
+        (self.settings, self.metrics, self.logger, self.pool) = (
+            settings, MemoryMetrics(factory: metrics), logger, pool
+        )
         (self.isCommand, models) = (isCommand, try settings.models())
         embedder = models.isEmpty ? nil : try Embedder(models, api, metrics: metrics)
         cache = VectorCache(bytesMax: settings.cacheBytes)
@@ -262,5 +264,25 @@ extension PostgresValue {
 extension PostgresTimestamp {
     fileprivate init(_ date: Date) {
         self.init(microsecondsSinceUnixEpoch: Int64((date.timeIntervalSince1970 * 1e6).rounded()))
+    }
+}
+
+/// The counters start at zero, so that Prometheus sees their first increase.
+struct MemoryMetrics: Sendable {
+    private let factory: any MetricsFactory
+    let fallbacks: Counter
+
+    init(factory: any MetricsFactory) {
+        self.factory = factory
+        fallbacks = Counter(label: "gaia_memory_search_fallbacks_total", factory: factory)
+        _ = (searches("text"), embeddings("embedded"), embeddings("refused"))
+    }
+
+    func searches(_ mode: String) -> Counter {
+        Counter(label: "gaia_memory_searches_total", dimensions: [("mode", mode)], factory: factory)
+    }
+
+    func embeddings(_ outcome: String) -> Counter {
+        Counter(label: "gaia_memory_embeddings_total", dimensions: [("outcome", outcome)], factory: factory)
     }
 }

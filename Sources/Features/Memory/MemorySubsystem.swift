@@ -69,10 +69,7 @@ package struct MemorySubsystem: Subsystem {
         let saved = try await store.execute(
             SQL.vectorsSave, [.text(context.key), .int64Array(ids), .doubleArray(numbers)])
         let counts: [String: Int] = ["embedded": try saved.single().get(0), "refused": rows.count - ids.count]
-        for (outcome, count) in counts where count > 0 {
-            Counter(label: "gaia_memory_embeddings_total", dimensions: [("outcome", outcome)], factory: store.metrics)
-                .increment(by: count)
-        }
+        for (outcome, count) in counts { store.metrics.embeddings(outcome).increment(by: count) }
         return counts
     }
 

@@ -121,8 +121,7 @@ extension MemoryStore {
         var query: (model: Int32, vector: [Double])?
         if output.mode != .text { query = try await embed(search, job, &output) }
         if query == nil { output.mode = .text }
-        Counter(label: "gaia_memory_searches_total", dimensions: [("mode", output.mode.rawValue)], factory: metrics)
-            .increment()
+        metrics.searches(output.mode.rawValue).increment()
         guard let scope = try await scope(search, as: principal, readsIDs: query != nil) else {
             return (output, [], nil)
         }
@@ -181,6 +180,7 @@ extension MemoryStore {
             return (id, vector)
         } catch  where error is JobFailure || error is LimitError {
             try Task.checkCancellation()
+            metrics.fallbacks.increment()
             // The message can name the service's address, and clients must not learn it.
             let failure = JobFailure(error)
             output.notice = "only the text was searched, because the embedding service failed (\(failure.code))"

@@ -22,14 +22,18 @@ package final class UsabilitySubsystem: Subsystem {
 
     private let settings: UsabilitySettings
     private let pool: @Sendable () -> PostgresPool
-    private let metrics: any MetricsFactory
+    /// By outcome. They start at zero, so that Prometheus sees their first increase.
+    private let events: [String: Counter]
     private let rejection = Mutex<(notice: String, until: ContinuousClock.Instant)?>(nil)
 
     /// - Parameter pool: is called for each job, so a worker without such jobs needs no connections.
     package init(
         _ settings: UsabilitySettings, metrics: any MetricsFactory, pool: @escaping @Sendable () -> PostgresPool
     ) {
-        (self.settings, self.metrics, self.pool) = (settings, metrics, pool)
+        (self.settings, self.pool) = (settings, pool)
+        events = ["stored", "repeated", "withheld", "rejected"].reduce(into: [:]) {
+            $0[$1] = Counter(label: "gaia_usability_events_total", dimensions: [("outcome", $1)], factory: metrics)
+        }
     }
 
     package var definitions: [JobDefinition] {
@@ -66,10 +70,7 @@ package final class UsabilitySubsystem: Subsystem {
             "stored": output.stored, "repeated": output.repeated, "withheld": output.withheld,
             "rejected": output.rejected,
         ]
-        for (outcome, count) in counts where count > 0 {
-            Counter(label: "gaia_usability_events_total", dimensions: [("outcome", outcome)], factory: metrics)
-                .increment(by: count)
-        }
+        for (outcome, count) in counts { events[outcome]?.increment(by: count) }
         guard let problem = output.problems.first else { return output }
         guard output.rejected < batch.events.count else {
             throw JobFailure(.permanent, code: "usability.events", message: "no event is valid; \(problem)")

@@ -218,6 +218,8 @@ struct BrokerLayout: Sendable {
             // disk and memory are shared with other programs.
             "disk_free_limit.absolute": "50MB",
             "vm_memory_high_watermark.relative": "0.6",
+            // Three hours. RabbitMQ's default is shorter than the longest built-in job.
+            "consumer_timeout": "10800000",
             "log.file": nodeLog,
             "log.file.level": "info",
             "log.file.rotation.size": "16777216",

@@ -4,6 +4,7 @@ import CurlClient
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
+import FleetDoctor
 import FleetHost
 import FleetLab
 import FleetModel
@@ -49,7 +50,7 @@ struct DemoRun: Sendable {
                 amqp, FleetBroker.topology(subsystems: configuration.features.subsystems), limit: .seconds(30),
                 logger: logger)
             Progress.shared.show("starting a dispatcher and two workers …")
-            try fleet.start("dispatcher", name: "dispatcher")
+            try fleet.start("dispatcher", name: "dispatcher\(developmentSuffix)")
             try fleet.start("worker", name: "worker-1")
             try fleet.start("worker", name: "worker-2")
             try await fleet.awaitReady(store, workers: 2, within: .seconds(60))

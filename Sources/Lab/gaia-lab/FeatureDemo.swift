@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
+import FleetDoctor
 import FleetHTTP
 import FleetHost
 import FleetLab
@@ -40,7 +41,8 @@ private func show(_ demo: some Demo, in fleet: Fleet, _ settings: FleetConfigura
 {
     Progress.shared.show("starting a dispatcher, a worker and gaia web …")
     try await store.migrate(settings.features.schemas)
-    for name in ["dispatcher", "worker"] { try fleet.start(name, name: name) }
+    try fleet.start("dispatcher", name: "dispatcher\(developmentSuffix)")
+    try fleet.start("worker", name: "worker")
     try await fleet.awaitReady(store, workers: 1, within: .seconds(60))
     try await fleet.awaitOutput(of: ["worker"], containing: "serves")
     let port = try HTTPAddress(parsing: await fleet.startWeb()).port

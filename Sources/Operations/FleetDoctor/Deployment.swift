@@ -11,13 +11,39 @@ struct Deployment: Sendable {
     /// Nil if it could not be reached.
     var database: DatabaseState?
 
+    /// Whether `gaia up` or a demo leads the fleet, on servers of this machine, and all its processes share one database role.
+    /// It is no setting, because a setting could be copied to production.
+    var isDevelopment: Bool {
+        guard let broker, let database, database.fleet?.overview.leader?.name.hasSuffix(developmentSuffix) == true
+        else {
+            return false
+        }
+        // A server in a container takes its clients on this machine for remote ones.
+        let hosts = database.target.split(separator: ",").map { String($0.prefix { $0 != ":" }) }
+        return broker.endpoints.allSatisfy { isLoopback($0.host) }
+            && (!database.server.isRemote || hosts.allSatisfy(isLoopback))
+            && Set(database.roles.map(\.name)).count <= 1
+    }
+
+    /// The warnings about what only production needs.
+    static let productionFaults: Set<Fault> = [
+        .userShared, .permissionWide, .tagWide, .guestPassword, .databaseRoleShared, .databaseRoleWide, .queueUnlimited,
+        .consumerTimeoutTight, .databaseWithoutTLS, .keepaliveSlow,
+    ]
+
+    /// The faults that are not reported.
+    var excused: Set<Fault> { isDevelopment ? Self.productionFaults.subtracting(needs.required) : [] }
+
     /// What is wrong, errors first, each group in the order of its checks.
     var findings: [Finding] {
         let all =
             TopologyChecks.findings(self) + QueueChecks.findings(self) + PermissionChecks.findings(self)
             + NodeChecks.findings(self) + ConnectionChecks.findings(self) + FleetChecks.findings(self)
             + DatabaseChecks.findings(self)
-        return Fault.Level.allCases.flatMap { level in all.filter { $0.fault.level == level } }
+        let excused = excused
+        return Fault.Level.allCases.flatMap { level in
+            all.filter { $0.fault.level == level && !excused.contains($0.fault) }
+        }
     }
 
     /// The servers and the fleet that were checked, one line each.
@@ -46,6 +72,9 @@ struct Deployment: Sendable {
     }
 }
 
+/// The end of the dispatcher's name in `gaia up` and in the demos. No host name can end like this.
+package let developmentSuffix = "@development"
+
 /// What the fleet needs from a deployment.
 struct Needs: Sendable {
     let topology: AMQPTopology
@@ -55,6 +84,8 @@ struct Needs: Sendable {
     /// The longest timeout of an attempt, by subsystem.
     var longestRuns: [String: Duration]
     var thresholds: Thresholds
+    /// See ``DoctorConfiguration/required``.
+    var required: Set<Fault> = []
 
     init(
         subsystems: Set<String>, hasWeb: Bool = false, parts: StatusParts = StatusParts(),

@@ -14,6 +14,8 @@ package struct DoctorConfiguration: Sendable {
     package var longestRuns: [String: Duration]
     package var parts: StatusParts
     package var thresholds = Thresholds()
+    /// Faults that are reported even in a development fleet.
+    package var required: Set<Fault> = []
 
     package init(
         amqp: AMQPConfiguration, database: PostgresConfiguration, management: ManagementAddress? = nil,

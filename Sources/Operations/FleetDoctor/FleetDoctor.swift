@@ -41,12 +41,13 @@ package struct FleetDoctor: Sendable {
         }
 
         // Other services can have job types that this program does not know. The ledger has them.
-        let needs = Needs(
+        var needs = Needs(
             subsystems: Set(configuration.subsystems).union(database?.fleet?.subsystems ?? []),
             hasWeb: database?.fleet?.workers.contains(where: \.isRelay) == true,
             parts: configuration.parts,
             longestRuns: configuration.longestRuns.merging(database?.longestRuns ?? [:], uniquingKeysWith: max),
             thresholds: configuration.thresholds)
+        needs.required = configuration.required
 
         var broker: BrokerState?
         do {
@@ -77,6 +78,11 @@ package struct FleetDoctor: Sendable {
         }
 
         let deployment = Deployment(needs: needs, broker: broker, database: database)
+        if !deployment.excused.isEmpty {
+            notChecked.append(
+                "separate users and roles, queue limits, and other precautions for production: this is a development fleet"
+            )
+        }
         return DoctorReport(
             seen: deployment.overviewLines, findings: deployment.findings, notChecked: notChecked,
             unreachable: unreachable)

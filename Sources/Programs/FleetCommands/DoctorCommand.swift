@@ -39,6 +39,8 @@ struct DoctorCommand: AsyncParsableCommand {
     var without: [Fault] = []
     @Flag(name: .long, help: "Treat warnings as errors.")
     var strict = false
+    @Flag(name: .long, help: "Check a development fleet (gaia up) by the rules for production.")
+    var production = false
     @Flag(name: .long, help: "List all problems that gaia doctor can find.")
     var list = false
     @Flag(name: .long, help: "Print JSON.")
@@ -69,11 +71,13 @@ struct DoctorCommand: AsyncParsableCommand {
             ], groups: loaded.features.settings)
         let definitions = try await loaded.features.definitions(described)
         let runs = Dictionary(definitions.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
-        return DoctorConfiguration(
+        var configuration = DoctorConfiguration(
             amqp: amqp, database: try loaded.database("gaia doctor"),
             management: try loaded.management(fallback: amqp),
             subsystems: loaded.features.subsystems + subsystems.others, longestRuns: runs,
             parts: try loaded.statusParts())
+        configuration.required = Set(production ? Fault.all : only)
+        return configuration
     }
 
     private func listFaults() throws {

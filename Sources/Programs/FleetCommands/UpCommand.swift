@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
 import FleetDispatcher
+import FleetDoctor
 import FleetHost
 import FleetModel
 import FleetObservability
@@ -8,6 +9,7 @@ import FleetPages
 import FleetStore
 import FleetWeb
 import FleetWorker
+import Foundation
 import GAIAFleetMonitoring
 import ServiceLifecycle
 
@@ -33,7 +35,10 @@ extension FleetConfiguration {
     ///
     /// - Parameter introduction: printed when all are ready.
     package func runAll(saying introduction: [PrintableText] = ["In another terminal:"]) async throws {
-        let configuration = try await dispatcher(name: nil)
+        var server = try self.http(name: nil, listen: "127.0.0.1:0")
+        // A fleet that other machines can reach must meet the doctor's rules for production.
+        let name = "dispatcher-\(ProcessInfo.processInfo.processIdentifier)\(developmentSuffix)"
+        let configuration = try await dispatcher(name: server.address.isLoopback ? name : nil)
         let token = AccessSecret.random()
         let steps = try await withStore("gaia up") { store in
             let steps = try await store.migrate(features.schemas)
@@ -53,7 +58,6 @@ extension FleetConfiguration {
             dispatcherStart.ready()
             ready.partIsReady()
         }
-        var server = try self.http(name: nil, listen: "127.0.0.1:0")
         let madeSecret = server.jwt.secret == nil ? AccessSecret.random(prefix: "") : nil
         server.jwt.secret = server.jwt.secret ?? madeSecret
         server.isDevelopment = true

@@ -210,6 +210,6 @@ package final class HTTPService: Service {
     /// For `MetricsRegistry.collect(_:)`.
     package func metrics() -> [MetricSample] {
         context.parts.flatMap(\.samples) + publishing.samples() + publisher.samples(part: "web")
-            + databaseRecord.samples(pool, part: "web")
+            + databaseRecord.samples(pool, part: "web") + responder.samples
     }
 }

@@ -6,7 +6,7 @@ import NIOCore
 ///
 /// The server refuses forms of other sites, and adds the security headers to every response.
 package protocol Pages: Sendable {
-    /// - Parameter path: such as `/jobs`.
+    /// - Parameter path: such as `/jobs`. It becomes a label of metrics, so accept only a fixed set of paths.
     func serves(_ path: String) -> Bool
 
     /// Who is signed in; nil for a page that anybody can open. The server charges the request to them.

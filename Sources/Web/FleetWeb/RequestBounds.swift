@@ -1,4 +1,5 @@
 import FleetModel
+import FleetObservability
 import HTTPTypes
 import Hummingbird
 import NIOCore
@@ -30,6 +31,15 @@ final class RequestBounds: Sendable {
         bodyTimeout = configuration.bodyTimeout
         // Every payload fits.
         valuesMax = max(configuration.bodyBytesMax / 8, configuration.payloadBytesMax / 2 + 100)
+    }
+
+    var samples: [MetricSample] {
+        [("requests", requests), ("waits", waits), ("bodies", bodies)].map { name, share in
+            MetricSample(
+                "gaia_web_utilisation", .gauge,
+                help: "Share in use of the bounds for requests in progress, waiting requests and bodies, 0 to 1.",
+                [("bound", name)], value: share.utilisation)
+        }
     }
 
     /// Charges a request, its connection and its statements to the caller.

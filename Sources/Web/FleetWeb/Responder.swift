@@ -26,14 +26,17 @@ final class Responder: HTTPResponder {
     private let configuration: HTTPConfiguration
     private let authenticator: Authenticator
     private let bounds: RequestBounds
+    private let metrics: WebMetrics
     private let logger: Logger
     private let outageLines = OncePerSecond()
 
     init(_ groups: [RouteGroup], pages: [any Pages], _ context: WebContext) {
         (routes, self.pages) = (RouteTable(groups), pages)
         (configuration, authenticator, logger) = (context.configuration, context.authenticator, context.logger)
-        bounds = RequestBounds(configuration)
+        (bounds, metrics) = (RequestBounds(configuration), WebMetrics(context.metrics))
     }
+
+    var samples: [MetricSample] { bounds.samples }
 
     func respond(to request: Request, context: ConnectionContext) async throws -> Response {
         let tracer = InstrumentationSystem.tracer
@@ -41,9 +44,13 @@ final class Responder: HTTPResponder {
         let span = tracer.startSpan(
             request.method.rawValue, context: tracer.context(from: traceparent), ofKind: .server)
         span.set(["http.request.method": .string(request.method.rawValue), "url.path": .string(request.uri.path)])
+        let start = ContinuousClock.now
+        var (labels, status) = (WebMetrics.Labels(), 500)
+        defer { metrics.answered(request.method, labels, status: status, took: .now - start) }
         do {
             let response = try await respond(
-                to: request, context, span, tracer.traceparent(of: span.context) ?? traceparent)
+                to: request, context, span, tracer.traceparent(of: span.context) ?? traceparent, &labels)
+            status = response.status.code
             span.set(["http.response.status_code": .int(Int64(response.status.code))])
             if response.status.code < 500 { span.end() } else { span.fail("\(response.status.code)") }
             return response
@@ -56,11 +63,13 @@ final class Responder: HTTPResponder {
     private static let traceparent = HTTPField.Name("traceparent")!
 
     private func respond(
-        to request: Request, _ context: ConnectionContext, _ span: any Span, _ traceparent: String?
+        to request: Request, _ context: ConnectionContext, _ span: any Span, _ traceparent: String?,
+        _ labels: inout WebMetrics.Labels
     ) async throws -> Response {
         let target = Result { () throws(Problem) in try RequestTarget(request.head.path) }
         // An invalid target is reported after the token was checked.
         let match = try await routes.match(request.method, try? target.get(), context.routing)
+        if !match.path.isEmpty { labels.route = match.path }
         let isCrossOrigin = match.group.isCrossOrigin
         if isCrossOrigin, !request.hasBody, request.method == .options,
             request.headers.contains(.accessControlRequestMethod)
@@ -78,6 +87,7 @@ final class Responder: HTTPResponder {
         do {
             if let target = try? target.get(), let pages = pages.first(where: { $0.serves(target.path) }) {
                 span.operationName = "\(request.method.rawValue) \(target.path)"
+                labels.route = target.path
                 let page = try await explaining(request) {
                     try await pages.respond(to: request, target, on: context.channel, authenticator, bounds)
                 }
@@ -86,6 +96,7 @@ final class Responder: HTTPResponder {
             // Check the token before reporting any other error.
             let caller = try await caller(of: request, target, match, context.channel)
             let (route, call) = try open(request, target.get(), match, caller, traceparent, context)
+            labels.waits = call.wait != nil
             span.operationName = "\(request.method.rawValue) \(match.path)"
             span.set(["http.route": .string(match.path)])
             return finished(try await explaining(request) { try await answer(call, route, match.group, request) })

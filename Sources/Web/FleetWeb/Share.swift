@@ -44,6 +44,7 @@ package final class Share: Sendable {
     }
 
     package var used: Int { state.withLock(\.used) }
+    var utilisation: Double { Double(used) / Double(max(1, total)) }
 
     /// - Parameter caller: nil for a stranger.
     /// - Throws: 503 if nothing is left, and 429 if the caller has its share.
