@@ -11,11 +11,15 @@ struct PrometheusTests {
     private static let root = URL(filePath: packageRoot)
     private static let rules = root.appendingPathComponent("configs/prometheus/alerts.yml")
 
+    private static let ruleTests = ["alerts-test", "alerts-day-test"].map {
+        rules.path.replacing("alerts.yml", with: "\($0).yml")
+    }
+
     @Test("The alert rules are valid, and each alert fires when it should and not before")
     func rules() async throws {
         for arguments in [
             ["check", "rules", Self.rules.path],
-            ["test", "rules", Self.rules.path.replacing("alerts", with: "alerts-test")],
+            ["test", "rules"] + Self.ruleTests,
         ] {
             let run = try await Program.run("promtool", arguments, within: testTimeout * 2)
             #expect(run.status == .exited(0), "\(run.output)")
@@ -26,15 +30,15 @@ struct PrometheusTests {
     func documented() throws {
         let rules = try String(contentsOf: Self.rules, encoding: .utf8).split(separator: "      - alert: ").dropFirst()
         let docs = try String(contentsOf: Self.root.appendingPathComponent("docs/monitoring.md"), encoding: .utf8)
-        let tests = try String(
-            contentsOf: Self.root.appendingPathComponent("configs/prometheus/alerts-test.yml"), encoding: .utf8)
+        let tests = try Self.ruleTests.map { try String(contentsOfFile: $0, encoding: .utf8) }.joined()
         #expect(rules.count >= 18)
         for rule in rules {
             let name = String(rule.prefix { !$0.isNewline })
             for word in ["\n        for: ", "{severity: ", " summary: ", " description: "] {
                 #expect(rule.contains(word), "\(name) has no \(word)")
             }
-            #expect(rule.contains("runbook_url: docs/monitoring.md#\(name.lowercased())\n"), "\(name)")
+            #expect(tests.contains("/monitoring.md#\(name.lowercased())\"\n"), "\(name)")
+            #expect(rule.contains("runbook_url: '{{ or $externalLabels.gaia_docs "), "\(name)")
             #expect(docs.contains("\n### \(name)\n"), "\(name)")
             #expect(tests.components(separatedBy: "alertname: \(name)\n").count == 3, "\(name)")
         }
@@ -44,10 +48,12 @@ struct PrometheusTests {
     private struct Query: Sendable {
         let place: String
         let expression: String
+        let isStat: Bool
 
         /// The query as Grafana sends it, for all processes.
-        var filled: String {
+        func filled(_ subsystem: String = "api") -> String {
             expression.replacing("$instance", with: ".*").replacing("$__rate_interval", with: "30s")
+                .replacing("$subsystem", with: subsystem)
         }
     }
 
@@ -67,7 +73,9 @@ struct PrometheusTests {
             panels(document).flatMap { panel in
                 (panel["targets"]?.array ?? []).compactMap { target in
                     target["expr"]?.string.map {
-                        Query(place: "\(name): \(panel["title"]?.string ?? "")", expression: $0)
+                        Query(
+                            place: "\(name): \(panel["title"]?.string ?? "")", expression: $0,
+                            isStat: panel["type"] == .string("stat"))
                     }
                 }
             }
@@ -80,14 +88,15 @@ struct PrometheusTests {
             Self.root.appendingPathComponent("configs/grafana/make-dashboards").path, ["--check"])
         #expect(check.status == .exited(0), "\(check.output)")
         let dashboards = try Self.dashboards()
-        #expect(dashboards.count == 8)
-        #expect(Set(dashboards.compactMap { $0.document["uid"]?.string }).count == 8)
+        #expect(dashboards.count == 6)
+        #expect(Set(dashboards.compactMap { $0.document["uid"]?.string }).count == 6)
         #expect(dashboards.map { Self.panels($0.document).count }.reduce(0, +) >= 95)
         for (name, document) in dashboards {
             let variables = document["templating"]?["list"]?.array?.compactMap { $0["name"]?.string }
-            #expect(variables == ["datasource", "instance"], "\(name)")
+            #expect(
+                variables == ["datasource", "instance"] + (name == "subsystem.json" ? ["subsystem"] : []), "\(name)")
             // All the others.
-            #expect(document["links"]?.array?.count == 7, "\(name)")
+            #expect(document["links"]?.array?.count == 5, "\(name)")
             let all = document["panels"]?.array ?? []
             #expect(Set(all.compactMap { $0["id"]?.int }).count == all.count, "\(name)")
             var taken: Set<[Int]> = []
@@ -106,6 +115,10 @@ struct PrometheusTests {
                 let targets = panel["targets"]?.array ?? []
                 #expect(!targets.isEmpty && targets.allSatisfy { $0["expr"]?.string?.isEmpty == false }, "\(words)")
                 #expect(targets.allSatisfy { $0["datasource"]?["uid"] == .string("${datasource}") }, "\(words)")
+                // Over a range, a stat panel would show the last value of a process that is gone.
+                let isStat = panel["type"] == .string("stat")
+                #expect(
+                    targets.allSatisfy { $0["instant"] == .bool(isStat) && $0["range"] == .bool(!isStat) }, "\(words)")
             }
         }
     }
@@ -119,7 +132,7 @@ struct PrometheusTests {
             .appendingPathComponent("Resources/grafana-schema.py").path
         let directory = Self.root.appendingPathComponent("configs/grafana/dashboards").path
         let files = try FileManager.default.contentsOfDirectory(atPath: directory).sorted().map { "\(directory)/\($0)" }
-        #expect(files.count == 8)
+        #expect(files.count == 6)
         let run = try await Program.run(python, [script] + files)
         #expect(run.status == .exited(0), "\(run.output)")
         // The check detects errors: an unknown field, an invalid enum value, a string instead of a number.
@@ -148,6 +161,7 @@ struct PrometheusTests {
             ("network.probe.v1", #"{"host":"127.0.0.1","port":\#(port)}"#),
             ("process.run.v1", #"{"executable":"/usr/bin/true"}"#),
             ("browser.visit.v1", #"{"url":"http://\#(address)/livez"}"#),
+            ("usability.rate.v1", #"{"app":"a","learner":"ada","class":"7b","lesson":"fractions","rating":4}"#),
         ].enumerated().map { number, job in
             Job(type: try JobType(validating: job.0), key: "job-\(number)", payload: Array(job.1.utf8))
         }
@@ -156,14 +170,15 @@ struct PrometheusTests {
     /// The metrics that the alerts use: their names, and the counters with labels whose increase they check.
     private static func asked() throws -> (names: Set<String>, counters: Set<String>) {
         let text = try String(contentsOf: rules, encoding: .utf8).split(separator: "\n")
-            .filter { !$0.contains("description:") && !$0.contains("summary:") }.joined(separator: "\n")
+            .filter { !$0.contains(/description:|summary:|gaia_docs/) }.joined(separator: "\n")
         let names = text.matches(of: /\b(gaia|process|rabbitmq)_[a-z_]+/).map { String($0.output.0) }
         let counters = text.matches(of: /(rate|increase)\(([a-z_]+(\{[^}]*\})?)\[/).map { String($0.output.2) }
-        return (Set(names), Set(counters.filter { !$0.contains("_bucket") }))
+        // The alert on requests needs minutes of errors, so it can miss the first. Each route and status would need a series.
+        return (Set(names), Set(counters.filter { !$0.contains(/_bucket|gaia_web_requests_total/) }))
     }
 
     @Test(
-        "With data from a real fleet, Prometheus has every metric for the alerts and answers every dashboard query"
+        "With data from a real fleet, Prometheus has every metric for the alerts and answers every dashboard query. When the fleet is killed, the stat panels show it"
     )
     func live() async throws {
         let directory = "/tmp/gaia-monitored-\(UUID().uuidString)"
@@ -178,9 +193,20 @@ struct PrometheusTests {
         #expect(asked.names.count > 30 && asked.counters.count > 10)
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
-                var targets: [String] = []
+                var children: [ChildProcess] = []
                 for command in ["dispatcher", "worker"] {
-                    let child = try await programs.serve(command, command, settings)
+                    children.append(try await programs.serve(command, command, settings))
+                }
+                let web = try programs.start("web", "web", settings.merging(["GAIA_HTTP_LISTEN": "127.0.0.1:0"]) { $1 })
+                children.append(web)
+                let address = try await eventually("gaia web to listen") { () -> String? in
+                    web.capturedOutput.firstMatch(of: /http listens on (\S+)\n/).map { String($0.1) }
+                }
+                for path in ["/openapi.json", "/v1/schedules"] {
+                    _ = try await AdminClient(address: "http://\(address)").get(path)
+                }
+                var targets: [String] = []
+                for child in children {
                     targets.append(String(try await AdminClient(of: child).address.dropFirst("http://".count)))
                 }
                 let broker = fleet.place.stack.brokerMetricsURL
@@ -193,7 +219,7 @@ struct PrometheusTests {
                     }
                     try await eventually("all targets to be scraped") {
                         let list = try await prometheus("targets")["data"]?["activeTargets"]?.array ?? []
-                        return list.count == 4 && list.allSatisfy { $0["health"] == .string("up") }
+                        return list.count == 5 && list.allSatisfy { $0["health"] == .string("up") }
                     }
                     try await eventually("a leader") { try await !result("gaia_dispatcher_leads == 1").isEmpty }
                     // If a counter appeared only with its first event, Prometheus would not see this increase.
@@ -219,8 +245,31 @@ struct PrometheusTests {
                     let known = Set(
                         try await prometheus("label/__name__/values")["data"]?.array?.compactMap(\.string) ?? [])
                     #expect(asked.names.subtracting(known).isEmpty, "\(asked.names.subtracting(known))")
+                    // No subsystem has both a worker of its own and a backlog.
+                    let subsystems =
+                        try await prometheus("label/subsystem/values")["data"]?.array?.compactMap(\.string) ?? []
                     for query in try Self.queries() {
-                        #expect(try await !result(query.filled).isEmpty, "\(query.place): \(query.filled)")
+                        var series = 0
+                        for text in Set(subsystems.map(query.filled)) { series += try await result(text).count }
+                        #expect(series > 0, "\(query.place): \(query.expression)")
+                    }
+
+                    func values(_ query: Query) async throws -> [String] {
+                        try await result(query.filled()).compactMap { $0["value"]?.array?.last?.string }
+                    }
+                    func isCount(_ query: Query) -> Bool { query.expression.hasSuffix("or vector(0)") }
+                    // The gateway keeps running.
+                    let stats = try Self.queries().filter { $0.isStat && !$0.place.hasPrefix("gateway") }
+                    #expect(stats.count(where: isCount) == 5)
+                    for stat in stats.filter(isCount) {
+                        try await eventually("\(stat.place) to be above 0") { try await values(stat) != ["0"] }
+                    }
+                    for child in children { try child.signal(SIGKILL) }
+                    try await eventually("a failed scrape of each process") {
+                        try await result(#"up{job="gaia"} == 0"#).count == children.count
+                    }
+                    for stat in stats {
+                        #expect(try await values(stat) == (isCount(stat) ? ["0"] : []), "\(stat.place)")
                     }
                 }
             }

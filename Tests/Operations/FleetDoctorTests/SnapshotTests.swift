@@ -153,6 +153,38 @@ struct SnapshotTests {
         #expect(deployment.findings.map(\.fault) == [.consumerTimeoutTight])
     }
 
+    @Test(
+        "Only a fleet that gaia up leads on this machine, with one role, is excused from the precautions for production"
+    )
+    func development() {
+        func role(_ name: String, _ part: String) -> DatabaseState.Role {
+            .init(name: name, part: part, wide: ["is a superuser"], missing: [], commitsAsynchronously: false)
+        }
+        func faults(_ change: (inout Deployment) -> Void) -> Set<Fault> {
+            var deployment = Self.healthy
+            deployment.database?.fleet?.overview.leader = .init(name: "d\(developmentSuffix)", term: 1, sinceSeconds: 1)
+            deployment.database?.roles = [role("gaia", "worker"), role("gaia", "dispatcher")]
+            change(&deployment)
+            return Set(deployment.findings.map(\.fault))
+        }
+        #expect(faults { _ in } == [])
+        #expect(faults { $0.database?.server.isRemote = true } == [], "a database in a container")
+        #expect(faults { $0.database?.server.fsync = false } == [.fsyncOff])
+        #expect(faults { $0.needs.required = [.databaseRoleShared] } == [.databaseRoleShared])
+        let production: [(inout Deployment) -> Void] = [
+            { $0.database?.fleet?.overview.leader = .init(name: "development", term: 1, sinceSeconds: 1) },
+            { $0.database?.fleet?.overview.leader = nil },
+            { $0.broker?.endpoints = [AMQPEndpoint(host: "broker", port: 5672)] },
+            { $0.database?.roles.append(role("gaia_web", "web")) },
+            {
+                $0.database?.target = "database:5432/gaia"
+                $0.database?.server.isRemote = true
+            },
+        ]
+        for change in production { #expect(faults(change).isSuperset(of: [.databaseRoleShared, .databaseRoleWide])) }
+        #expect(Deployment.productionFaults.allSatisfy { $0.level == .warning })
+    }
+
     // MARK: A healthy deployment
 
     private static let needs = Needs(subsystems: ["api", "file"])

@@ -86,7 +86,7 @@ struct HTTPAPIStartTests {
         }
     }
 
-    @Test("gaia up does not stop servers that it did not start")
+    @Test("gaia up has no findings about its setup, and does not stop servers that it did not start")
     func othersServers() async throws {
         let servers = ["--directory", "/var/tmp/gaia-test-up-\(UUID().uuidString)"]
         func gaia(_ arguments: String...) async throws -> ChildProcess.ExitStatus {
@@ -95,6 +95,18 @@ struct HTTPAPIStartTests {
         #expect(try await gaia("stack", "up") == .exited(0))
         let up = try Program.start(try Program.lab, ["up"] + servers)
         #expect(try await up.awaitOutput(containing: "Try: ", within: testTimeout), "\(up.capturedOutput)")
+        let exports = up.capturedOutput.matches(of: /export (GAIA_[A-Z]+_URL)='(.*)'/)
+        let addresses = Dictionary(exports.map { (String($0.1), String($0.2)) }) { $1 }
+        func doctor(_ options: String...) async throws -> (status: ChildProcess.ExitStatus, output: String) {
+            try await Program.run(try Program.gaia, ["doctor", "--strict"] + options, environment: addresses)
+        }
+        // The management plugin learns of consumers and their users with a delay.
+        try await eventually("the findings for production") {
+            try await doctor("--production").output.contains("permission-wide")
+        }
+        try await eventually("no findings") { try await doctor().status == .exited(0) }
+        #expect(try await doctor().output.contains("development"))
+        #expect(try await doctor("--only", "database-role-wide").status == .exited(1))
         #expect(try await up.stop(grace: testTimeout) == .exited(0), "\(up.capturedOutput)")
         #expect(try await gaia("stack", "status") == .exited(0))
         #expect(try await gaia("stack", "down", "--remove") == .exited(0))
