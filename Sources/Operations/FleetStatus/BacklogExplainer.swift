@@ -70,7 +70,7 @@ extension JobExplainer {
             let (what, remedy) =
                 job.state == .indeterminate
                 ? ("is indeterminate", "To decide about it: gaia job resolve \(first)")
-                : ("has failed", "To run it again: gaia dead replay \(first)")
+                : ("was discarded", "To run it again: gaia dead replay \(first)")
             return (
                 "group-blocked",
                 "\(position), which \(what) and blocks the group. \(remedy). To go on without it: gaia backlog skip \(first)"

@@ -77,13 +77,13 @@ package struct JobExplainer: Sendable {
         case .discarded where record.summary.stepCount > 0:
             return (
                 "discarded",
-                "It failed after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). To go on after its "
+                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). To go on after its "
                     + "recorded steps: gaia job replay \(record.identity). To repeat some of them, add --from STEP"
             )
         case .discarded:
             return (
                 "discarded",
-                "It failed after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). "
+                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). "
                     + "To run it again: gaia dead replay \(record.identity)"
             )
         case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")

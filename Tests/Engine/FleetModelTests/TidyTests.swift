@@ -25,6 +25,21 @@ struct TidyTests {
         }
     }
 
+    @Test("Pages, commands and docs say 'discarded' for that state", arguments: ["Sources", "docs", "configs"])
+    func words(name: String) throws {
+        let words = ["failed job", "jobs failed", "jobs that failed", "job has failed for", "failed/s", "fail/s"]
+        let folder = "\(packageRoot)/\(name)"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: folder)
+        where [".swift", ".json", ".js", ".md", ".yml", ".yaml"].contains(where: { path.hasSuffix($0) }) {
+            let text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).lowercased()
+            text.withCString { text in
+                for word in words where strstr(text, word) != nil {
+                    Issue.record("\(name)/\(path) contains '\(word)'. An attempt fails; a job is discarded.")
+                }
+            }
+        }
+    }
+
     @Test("The engine and the hosts name no feature", arguments: ["Engine", "Web", "Host"])
     func features(group: String) throws {
         let words = [

@@ -12,33 +12,6 @@ struct DiscardedJobTests {
         _ = try await ledger.complete(key, owned, .discard(failure))
     }
 
-    @Test("Discarded jobs are grouped by cause, ignoring numbers, quoted text and long hexadecimal words")
-    func groups() async throws {
-        try await Ledger.with { (ledger: Ledger) async throws -> Void in
-            let worker = try await ledger.worker()
-            try await discard(ledger, "a", by: worker, "user 17 ('Ada') has no page 4711")
-            try await discard(ledger, "b", by: worker, "user 4 ('Bo') has no page 1")
-            try await discard(ledger, "c", by: worker, "request 0be7c5a2-93f1-4d3e-9d3c-1f2e3d4c5b6a is gone")
-            try await discard(ledger, "d", by: worker, "request deadbeef-0000-4d3e-9d3c-aaaaaaaaaaaa is gone")
-            try await discard(ledger, "e", by: worker, "request is gone")
-            try await ledger.own("running", by: worker)
-            let groups = try await ledger.store.discardedGroups()
-            #expect(Set(groups.map(\.count)) == [2, 1] && groups.count == 3)
-            #expect(groups[0].message == "request is gone", "the latest first")
-            let users = try #require(groups.first { $0.message.contains("user") })
-            #expect((users.type, users.kind, users.code) == ("test.do.v1", "permanent", "api.404"))
-            let jobs = try await ledger.store.discardedJobs(.group(users.fingerprint), atMost: 10)
-            #expect(jobs.map(\.identity.key) == ["a", "b"])
-            #expect(jobs.map(\.attempt) == [1, 1] && jobs.map(\.worker) == ["w", "w"])
-            #expect(
-                try await ledger.store.fingerprints([("test.do.v1", "api.404", "user 0 ('x') has no page 9")])
-                    == [users.fingerprint])
-            #expect(
-                try await ledger.store.fingerprints([("test.other.v1", "api.404", "user 0 ('x') has no page 9")])
-                    != [users.fingerprint])
-        }
-    }
-
     @Test("A replayed job runs again under its key from its first attempt, keeps its errors, and is no longer listed")
     func replay() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

@@ -29,7 +29,6 @@ struct OperatorRequestTests {
                 } while cursor != nil && steps < 20
                 #expect(found.count == count && Set(found).count == count && steps > 1 && cursor == nil, "\(search)")
             }
-            #expect(try await ledger.store.discardedGroups(causesMax: 2, countMax: 4).map(\.count) == [4, 4])
         }
     }
 

@@ -169,7 +169,7 @@ struct DashboardTests {
         try await visitor.open("/failures", showing: "<script>")
         try await visitor.open("/jobs?state=discarded", showing: "שלום")
         try await visitor.open(
-            visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It failed after 1 of 5")
+            visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It was discarded after 1 of 5")
         try await visitor.value(
             "$('details').open = true, $('textarea').value = $('textarea').value.replace('fail', '')")
         try await visitor.act("Replay with", "with a new payload")

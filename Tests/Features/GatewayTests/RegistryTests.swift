@@ -16,6 +16,22 @@ import struct FleetHost.Features
 struct RegistryTests {
     private static let internalTypes = Features.standard.all.flatMap(\.internalTypes)
 
+    @Test("A service with a failing instance, or with a route and no instance, has an alarm")
+    func alarms() async throws {
+        try await HTTPFleet.use(workers: 0) { web in
+            try await web.fleet.store.pool.script(
+                """
+                insert into gaia.instance (service, name, address, port, ttl)
+                select 'chat', name, '10.0.0.1', 80, '1 hour' from unnest(array['a', 'b']) name;
+                insert into gaia.route (prefix, service) values ('/chat', 'chat'), ('/shop', 'shop')
+                """)
+            try await web.fleet.store.reportChecks(gateway: "g", failing: ["chat/a"], validFor: .seconds(3_600))
+            let status = try await web.get("/v1/status").text
+            #expect(status.contains("The service chat has 1 of 2 instances failing or doubtful."))
+            #expect(status.contains("The service shop has a route, but no instance takes requests."))
+        }
+    }
+
     @Test("A watcher sees each change of its service at any server, but no heartbeat")
     func watch() async throws {
         try await HTTPFleet.use(servers: 2, workers: 0, settings: ["GAIA_HTTP_WAITS": "1"]) { web in

@@ -33,7 +33,7 @@ struct AlarmTests {
         (backlog.blockedGroups, backlog.blockingKey, backlog.unservedTypes) = (1, "k", ["api.new.v1"])
         fleet.backlogs = [backlog]
         let found = alarms(snapshot(fleet))
-        expect(found, .warning, "A group of api is blocked, because api/k has failed.", "gaia backlog list api")
+        expect(found, .warning, "A group of api is blocked, because api/k has not succeeded.", "gaia backlog list api")
         expect(found, .bad, "Jobs wait in the backlog of api, but no live worker runs api.new.v1.", "start a worker")
     }
 
@@ -127,20 +127,20 @@ struct AlarmTests {
         expect(with(lost), .warning, "gaia.unroutable has 2 jobs of subsystems without a queue.", "gaia dead list")
     }
 
-    @Test("There are alarms for failed jobs, too many connections and broker alarms, the most severe first")
+    @Test("There are alarms for discarded jobs, too many connections and broker alarms, the most severe first")
     func others() {
-        var history = History()
-        for (at, dead) in [(0.0, 1), (5, 4)] { history.add(ledger([worker()]) { $0.discardedJobs = dead }, at: at) }
-        var seen = snapshot(ledger([worker()]) { ($0.sessions, $0.sessionsMax) = (85, 100) }, at: 5)
+        var fleet = ledger([worker()]) { ($0.sessions, $0.sessionsMax) = (85, 100) }
+        fleet.failures.jobsByType = ["api.request.v1": 3]
+        var seen = snapshot(fleet, at: 5)
         seen.broker.saw(BrokerSnapshot(queues: [], alarms: ["rabbit@a is short of memory"]), at: 5)
-        let found = alarms(seen, history, now: 5)
-        expect(found, .warning, "3 jobs failed in the last minute.", "gaia dead list")
+        let found = alarms(seen, now: 5)
+        expect(found, .warning, "3 jobs of api.request.v1 were discarded in the last hour.", "gaia dead list")
         expect(found, .warning, "The database has 85 of 100 connections in use.", "max_connections")
         expect(found, .bad, "rabbit@a is short of memory: all publishers are blocked.", "rabbitmq-diagnostics")
         #expect(found.map(\.level) == [.bad, .warning, .warning])
         seen.broker.saw(BrokerSnapshot(queues: [], managementFault: "it answers with 401"), at: 5)
         expect(
-            alarms(seen, history, now: 5), .warning,
+            alarms(seen, now: 5), .warning,
             "The management plugin does not answer, so alarms of the broker are not shown: it answers with 401.",
             "GAIA_MANAGEMENT_URL")
         let many = (1...FleetStore.workersMax).map { worker("w\($0)", id: Int64($0)) }
@@ -148,6 +148,26 @@ struct AlarmTests {
         expect(
             alarms(snapshot(ledger(many) { $0.workers = 1_200 })), .note,
             "Only 1,000 of 1,200 workers are shown; totals leave out the rest.", "dashboards")
+    }
+
+    @Test("Warnings about more jobs come first, and each has a link and advice without a command")
+    func worstFirst() {
+        var fleet = ledger([worker(load: [counters("api", ended: 0, notices: ["circuit breaker for a:1 is open"])])]) {
+            ($0.indeterminateJobs, $0.indeterminateJob) = (1, "api/k")
+        }
+        fleet.failures.jobsByType = ["a.b.v1": 2, "api.request.v1": 222]
+        fleet.attempts = ["a.b.v1": OutcomeCounts(succeeded: 5, retried: 45), "a.c.v1": OutcomeCounts(succeeded: 99, retried: 20)]
+        let found = alarms(snapshot(fleet, queues: [.init(name: "gaia.dead", ready: 3, consumers: 0)]))
+        #expect(
+            found.map(\.text) == [
+                "222 jobs of api.request.v1 were discarded in the last hour.",
+                "45 of 50 attempts of a.b.v1 led to a retry in the last 5 minutes.",
+                "w, api: circuit breaker for a:1 is open", "3 messages are dead-lettered.",
+                "2 jobs of a.b.v1 were discarded in the last hour.", "api/k is indeterminate.",
+            ])
+        #expect(found.map(\.link.path) == ["/failures", "/jobs", "/type", "/messages", "/failures", "/job"])
+        #expect(found.allSatisfy { !$0.advice.contains("gaia ") })
+        #expect(found[2].text(hiding: { $0 == "api" }) == "w, api: (hidden)")
     }
 
     @Test("Notices of several workers that differ only in numbers are shown once")

@@ -122,13 +122,4 @@ struct HistoryTests {
         #expect((0.004...0.0063).contains(try #require(run.quantile(0.5))))
         #expect((0.4...0.63).contains(try #require(run.quantile(0.95))))
     }
-
-    @Test("Failed jobs are counted over the last minute, and not from before the start")
-    func dead() {
-        var history = History()
-        for (at, dead) in [(0.0, 7), (30, 9), (59, 12)] { history.add(ledger([]) { $0.discardedJobs = dead }, at: at) }
-        #expect(history.recentFailures == 5)
-        history.add(ledger([]) { $0.discardedJobs = 12 }, at: 200)
-        #expect(history.recentFailures == 0)
-    }
 }

@@ -110,13 +110,13 @@ $$;
 -- The jobs of a cause or a subgroup. The planner inlines it, so `order by at` uses the indexes.
 create or replace function gaia.discarded_with(group_name text) returns setof gaia.discarded_job
 language sql stable as $$
-    select * from gaia.discarded_job where cause = group_name
-    union all
-    select * from gaia.discarded_job where fingerprint = group_name
+    select subsystem, key, type, fingerprint, cause, kind, code, host, message, attempt, worker, at
+    from (select *, cause as name from gaia.discarded_job union all select *, fingerprint from gaia.discarded_job) d
+    where name = group_name
 $$;
 
 -- Lists the jobs that an operator must look at. A trigger does this, so no statement can forget it.
-create or replace function gaia.note_failed_job() returns trigger language plpgsql as $$
+create or replace function gaia.note_failure() returns trigger language plpgsql as $$
 declare
     error constant jsonb := new.errors -> -1;
     the_code constant text := coalesce(error ->> 'code', '');
@@ -144,7 +144,7 @@ begin
 end $$;
 create or replace trigger job_failed after update of state on gaia.job
 for each row when ((new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate') and new.state <> old.state)
-execute function gaia.note_failed_job();
+execute function gaia.note_failure();
 
 create or replace function gaia.note_cause_change() returns trigger language plpgsql as $$
 begin

@@ -88,7 +88,7 @@ package struct Page: Sendable {
             line.append("  held ", .dim)
             line.append(Format.capped(overview.held))
         }
-        line.append("  failed ", .dim)
+        line.append("  discarded ", .dim)
         line.append(Format.capped(overview.discardedJobs), overview.discardedJobs > 0 ? .warning : .plain)
         line.append("  db conns ", .dim)
         line.append("\(overview.sessions)/\(overview.sessionsMax)")
@@ -337,8 +337,8 @@ package struct Page: Sendable {
         "‖       paused; to resume: gaia resume",
         "READY   jobs in the queue and backlog; UNACK: in workers, not yet settled",
         "        CONS: consumers, or pull workers; by subject: gaia backlog list",
-        "DONE/S  finished jobs per second, including failed ones, over the last 10 s",
-        "FAIL/S  jobs that failed for good; RETRY/S: attempts that will be retried",
+        "DONE/S  finished jobs per second, including discarded ones, over the last 10 s",
+        "DISC/S  discarded jobs; RETRY/S: attempts that will be retried",
         "        ≥: some workers do not report, so this is a minimum",
         "WAIT    time in the queue, and RUN: time in the handler; median and p95",
         "OLDEST  estimated wait of the oldest job in the queue",

@@ -1,0 +1,76 @@
+import FleetBroker
+import FleetModel
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Causes and alarms on the pages", .serialized, .timeLimit(.minutes(30)))
+struct AlarmPageTests {
+    private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
+
+    /// A job fails with its text as the message.
+    private static let definition = Work.definition(Recorder()) { work, _ in
+        let code = work.text.hasPrefix("code") ? work.text : "broken"
+        throw JobFailure(work.text == "unsure" ? .unsafe : .permanent, code: code, message: work.text)
+    }
+
+    private func run(_ fleet: TestFleet, _ texts: [String]) async throws {
+        try await fleet.enqueue(texts.enumerated().map { try Job(Work($0.element), key: "k\($0.offset)") })
+        for index in texts.indices { _ = try await fleet.mailbox.result(of: "k\(index)") }
+    }
+
+    @Test("An alarm leads to the largest cause and its subgroups, and dead letters have buttons")
+    func incident() async throws {
+        try await HTTPFleet.use(definitions: [Self.definition], settings: Self.patient) { web in
+            let mails = (1...6).map { "550 mailbox user\($0)@example.org unavailable" }
+            try await run(web.fleet, mails + ["our API key has expired", "unsure"] + (1...16).map { "code\($0)" })
+            try await web.fleet.enqueue([Job(type: Work.type, key: "no-json", payload: Array("{".utf8))])
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.sees("23 jobs of \(Work.type.name) were discarded in the last hour", in: "#alarms")
+                try await visitor.sees("test/k7 is indeterminate", in: "#alarms")
+                try await visitor.sees("1 message is dead-lettered", in: "#alarms")
+                let flaws = """
+                    [...document.querySelectorAll("#alarms .notice")]
+                      .filter((alarm) => !alarm.querySelector("a") || /gaia (?!web)[a-z]+ /.test(alarm.textContent)).length
+                    """
+                #expect(try await visitor.value(flaws) == "0")
+
+                let causes = try await visitor.value("$('#alarms [href^=\"/failures?\"]').getAttribute('href')")
+                try await visitor.open(causes, showing: "Next page")
+                try await visitor.sees("6 jobs: 550 mailbox", in: "tbody tr")
+                try await visitor.sees("1 job: our API key has expired", in: "tbody tr")
+                let subgroup = try await visitor.value("$('tbody small a').getAttribute('href')")
+                try await visitor.open(subgroup, showing: "All messages of this cause")
+                #expect(try await visitor.value("$('main').textContent.includes('API key')") == "false")
+                try await visitor.open("/failures?offset=15", showing: "Previous page")
+                #expect(try await visitor.value("$('tbody').children.length") == "2")
+                try await visitor.open("/problems", showing: "is indeterminate")
+
+                try await visitor.open("/messages", showing: "no-json")
+                try await visitor.act("Replay", "Published 1 message again")
+                try await eventually("it to return") { try await web.fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+                try await visitor.open("/messages", showing: "no-json")
+                try await visitor.act("Drop", "Deleted 1 message")
+                try await visitor.sees("There are none")
+            }
+        }
+    }
+
+    @Test("No page names the host of a hidden type")
+    func hiddenHost() async throws {
+        let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }
+        try await HTTPFleet.use(definitions: [Self.definition], settings: settings) { web in
+            try await run(web.fleet, (1...10).map { "https://clinic.example/\($0) does not answer" })
+            let cause = try #require(try await web.fleet.store.discardedGroups().first)
+            #expect(cause.host == "clinic.example")
+            let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("bo", "view"))
+            try await eventually("the alarm") { try await viewer.get("/").text.contains("Calls to (hidden) have failed") }
+            for path in ["/", "/problems", "/failures", "/failure?group=\(cause.name)"] {
+                let page = try await viewer.get(path)
+                #expect(page.status == 200 && !page.text.contains("clinic"), "\(path)")
+            }
+        }
+    }
+}
