@@ -105,7 +105,7 @@ dispatcher:
 retention:
   # Succeeded or cancelled jobs.
   succeeded_hours: 168
-  # Failed jobs.
+  # Discarded jobs.
   discarded_hours: 720
 
 # The HTTP API, which gaia web serves (docs/http.md).

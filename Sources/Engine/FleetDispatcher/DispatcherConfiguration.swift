@@ -69,6 +69,6 @@ package struct DispatcherSettings: SettingGroup {
             "dispatcher.grace_ms", \.grace, 0...60_000,
             "How long a worker may be without its advisory lock before its jobs go to others."),
         .number("retention.succeeded_hours", \.retention.succeededHours, 1...876_000, "Succeeded or cancelled jobs."),
-        .number("retention.discarded_hours", \.retention.discardedHours, 1...876_000, "Failed jobs."),
+        .number("retention.discarded_hours", \.retention.discardedHours, 1...876_000, "Discarded jobs."),
     ]
 }

@@ -94,7 +94,7 @@ package final class LeadershipRecord: Sendable {
             ("waiting_jobs", "Jobs that wait in the backlog.", { Double($0.waiting) }),
             ("ready_jobs", "Jobs in the backlog that a worker can pick now.", { Double($0.ready) }),
             ("oldest_seconds", "Age of the oldest job that a worker can pick now.", { $0.oldestSeconds }),
-            ("blocked_groups", "Groups whose first job has failed for good.", { Double($0.blockedGroups) }),
+            ("blocked_groups", "Groups whose first job was discarded.", { Double($0.blockedGroups) }),
             ("unserved_types", "Types with ready jobs that no live worker runs.", { Double($0.unservedTypes.count) }),
         ]
         let samples = gauges.flatMap { gauge in

@@ -36,7 +36,7 @@ public enum Settlement: Sendable, Equatable {
     case snooze(delay: Duration)
     /// The job waits for a sleep, a signal or a called job. No attempt is used, and it does not age meanwhile.
     case suspend
-    /// The job has failed for good.
+    /// The job was discarded.
     case discard(JobFailure)
     /// The job was cancelled.
     case cancel(JobFailure)

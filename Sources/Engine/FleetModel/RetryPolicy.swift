@@ -1,4 +1,4 @@
-/// How often a failed job is retried, and after which pauses.
+/// How often a job is retried after a failed attempt, and after which pauses.
 ///
 /// By default a job gets 10 attempts. The pauses use exponential backoff with full jitter, as in M. Brooker, "Exponential Backoff
 /// And Jitter" (AWS Architecture Blog, 2015): a random time between zero and `base · 2^(attempt-1)`, at most `cap`.

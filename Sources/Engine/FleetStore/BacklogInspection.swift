@@ -38,7 +38,7 @@ package struct SubjectBacklog: Codable, Sendable, Equatable {
     }
 }
 
-/// A group whose first job has failed for good.
+/// A group whose first job was discarded.
 package struct BlockedGroup: Codable, Sendable, Equatable {
     /// Nil if the reader must not see it.
     package var group: String?

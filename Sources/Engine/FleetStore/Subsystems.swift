@@ -65,7 +65,7 @@ extension FleetStore {
         }
     }
 
-    /// Lets the group of a failed job go on without it.
+    /// Lets the group of a discarded job go on without it.
     ///
     /// - Returns: false if the job blocks no group.
     package func skipBlocked(_ job: JobIdentity) async throws -> Bool {

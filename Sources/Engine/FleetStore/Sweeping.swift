@@ -8,7 +8,7 @@ extension FleetStore {
         try await pool.execute(SQL.sweptSubsystems).map { try $0.get(0) }
     }
 
-    /// Ends the deliveries of workers that are gone, and lets groups go on whose failed job an operator has dropped.
+    /// Ends the deliveries of workers that are gone, and lets groups go on whose discarded job an operator has dropped.
     ///
     /// - Returns: how many deliveries it has ended.
     @discardableResult

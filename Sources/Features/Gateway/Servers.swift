@@ -18,7 +18,7 @@ struct Server {
     var id: String { "\(backend)/\(name)" }
     var weight: Int { instance.state == .draining ? 0 : instance.weight }
 
-    /// Servers that are added at run time do not inherit from `default-server`. A failed job is not a fault of `gaia web`, so there
+    /// Servers that are added at run time do not inherit from `default-server`. A job that fails is not a fault of `gaia web`, so there
     /// only failed connections count.
     var options: String {
         if isBackup { return "\(instance.endpoint) weight \(weight) backup" }

@@ -130,7 +130,7 @@ package struct ChaosReport: Sendable {
         return [
             Count(name: "runs", value: pipelines.count),
             Count(name: "runs of pull workers", value: pipelines.count(where: \.isPulled)),
-            Count(name: "runs with a failed job", value: pipelines.count { $0.ending == .fails }),
+            Count(name: "runs with a discarded job", value: pipelines.count { $0.ending == .fails }),
             Count(name: "runs cancelled", value: pipelines.count { $0.ending == .isCancelled }),
             Count(
                 name: "clean-up jobs succeeded",

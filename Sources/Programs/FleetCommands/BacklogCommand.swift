@@ -71,9 +71,9 @@ struct BacklogCommand: AsyncParsableCommand {
 
     struct Skip: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Let a group go on without the failed job that blocks it.",
+            abstract: "Let a group go on without the discarded job that blocks it.",
             discussion: """
-                The job stays among the failed jobs. If you replay it later, it joins the end of its group. Exit status 65 if \
+                The job stays among the discarded jobs. If you replay it later, it joins the end of its group. Exit status 65 if \
                 it blocks no group.
                 """)
 

@@ -54,7 +54,7 @@ extension JobCommand {
     /// `gaia job replay`
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Run a failed job again. It keeps its recorded steps.",
+            abstract: "Run a discarded job again. It keeps its recorded steps.",
             discussion: """
                 With --from, that step and all later ones run again. Without it, all steps run again if the payload has changed. \
                 The command does not wait for the job; 'gaia dead replay' does, and also replays groups. \

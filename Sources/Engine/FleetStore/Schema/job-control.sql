@@ -461,7 +461,7 @@ begin
 end $$;
 revoke execute on function gaia.run_again, gaia.resolve_step, gaia.run_now from public;
 
--- Lets the group of a failed job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
+-- Lets the group of a discarded job go on without it. The job keeps its state, and never blocks its group again. Returns false if it
 -- blocks no group.
 create or replace function gaia.skip_blocked(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$

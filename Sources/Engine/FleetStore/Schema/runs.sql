@@ -48,7 +48,7 @@ language sql stable as $$
         when j.not_before = gaia.never() then gaia.wait_of(j.subsystem, j.key, j.not_before)
         when j.state = 'scheduled' and j.steps > 0 and gaia.awaits_operator(j.subsystem, j.key) then 'blocked'
         when j.state = 'scheduled' and j.steps > 0 then coalesce(gaia.wait_of(j.subsystem, j.key, j.not_before), j.state)
-        -- Behind a failed job of its group.
+        -- Behind a discarded job of its group.
         when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'blocked'
         else j.state end
 $$;

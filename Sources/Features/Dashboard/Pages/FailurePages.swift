@@ -36,7 +36,7 @@ extension DashboardPages {
 
     // MARK: Actions
 
-    /// When the page was made. The operator has not seen the jobs that failed later.
+    /// When the page was made. The operator has not seen the jobs that were discarded later.
     private func cutoff() throws -> PostgresTimestamp {
         guard let time = try number("cutoff", 0...Int64.max / 2) else {
             throw PageError("The form has no time. Reload the page.")

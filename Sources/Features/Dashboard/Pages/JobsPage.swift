@@ -53,7 +53,7 @@ extension DashboardPages {
         let part = answer.next == nil ? "all" : "some"
         switch search.source {
         case .keys: return "Searched \(part) keys with this start."
-        case .discarded: return "Searched \(part) failed jobs by key, except those that were dropped or resolved."
+        case .discarded: return "Searched \(part) discarded jobs by key, except those that were dropped or resolved."
         case .scheduled: return "Searched \(part) jobs that wait for a time or for other jobs, by key."
         case .run: return "Searched \(part) jobs of the run, the oldest first."
         case .blocked: return "Searched \(part) blocked jobs by key."

@@ -98,7 +98,7 @@ package struct SetWeight: FleetOperation {
     package func outcome(of _: SetWeight) -> String? { "Set the weight of a subject to \(Format.weight(weight))." }
 }
 
-/// Lets a group go on without the failed job that blocks it. The answer is the request.
+/// Lets a group go on without the discarded job that blocks it. The answer is the request.
 package struct SkipJob: FleetOperation {
     package static let endpoint = Endpoint(.post, "/v1/jobs/{subsystem}/{key}/skip", needs: .grant(.operate))
     let subsystem, key: String

@@ -84,7 +84,7 @@ package struct ShowRun: FleetOperation {
         package let failures: [FailedJob]
         package let tree: [JobTree.Line]
 
-        /// The failed jobs that are not among ``failures``.
+        /// The discarded and indeterminate jobs that are not among ``failures``.
         package var furtherFailures: Int {
             max(0, run.counts["discarded", default: 0] + run.counts["indeterminate", default: 0] - failures.count)
         }

@@ -176,7 +176,7 @@ package struct Page: Sendable {
         Grid(
             columns: [
                 .init("SUBSYSTEM", .left, least: 9), .init("READY"), .init("UNACK"), .init("CONS", rank: 6),
-                .init("DONE/S"), .init("FAIL/S", rank: 1), .init("RETRY/S", rank: 2), .init("WAIT p50/95", rank: 5),
+                .init("DONE/S"), .init("DISC/S", rank: 1), .init("RETRY/S", rank: 2), .init("WAIT p50/95", rank: 5),
                 .init("RUN p50/95", rank: 4),
             ],
             rows: frame.subsystems.map { row in
