@@ -157,7 +157,7 @@ package final class Dispatcher: Service {
                     store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
                     epochEnded: epochEnded, record: record, logger: logger),
                 SweepDuty(store: store, wakeUp: epochEnded, record: record, logger: logger),
-                ReplayDuty(store: store),
+                BulkDuty(store: store),
                 WakeDuty(store: store, poll: configuration.poll, wakeUp: wakesDue),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),

@@ -37,6 +37,7 @@ extension FleetStore {
     ///
     /// - Returns: how many jobs were erased, and how many another transaction has kept locked for `patience`.
     package func eraseJobs(of person: String, patience: Duration) async throws -> (erased: Int, locked: Int) {
+        try await pool.execute(SQL.eraseFilters, [.text(person)])
         var (erased, end) = (0, ContinuousClock.now + patience)
         while true {
             let count: Int = try await pool.execute(SQL.eraseJobs, [.text(person), .int32(Self.erasedJobsMax)]).only()

@@ -38,9 +38,9 @@ final class Dashboard: Sendable {
         action("resolve") { try $0.resolve() }
         action("skip") { try $0.skip() }
         action("drop") { try $0.drop() }
-        action("replay group") { try $0.replayGroup() }
-        action("stop replay") { $0.stopReplay() }
-        action("drop group") { try $0.dropGroup() }
+        action("start bulk action") { try $0.startBulkAction() }
+        action("continue bulk action") { try await $0.continueBulkAction() }
+        action("stop bulk action") { $0.stopBulkAction() }
         action("replay messages") { try $0.replayMessages() }
         action("drop messages") { try $0.dropMessages() }
         action("cancel run") { $0.cancelRun() }
@@ -73,6 +73,8 @@ final class Dashboard: Sendable {
         return [
             overview, jobs,
             PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
+            PageRoute("/bulk", needs: .grant(.view), page: { try await self.pages($0).bulkPage() }),
+            PageRoute("/bulk-count", needs: .grant(.operate), post: { try await self.pages($0).countBulkAction() }),
             PageRoute("/runs", menu: "Runs", needs: .grant(.view), page: { try await self.pages($0).runsPage() }),
             PageRoute("/run", needs: .grant(.view), page: { try await self.pages($0).runPage() }),
             PageRoute(

@@ -60,8 +60,10 @@ package final class JobAPI: WebPart {
         let runs = RouteGroup("/v1/runs", notFound: { _ in slashInName }, [])
         return [jobs, runs] + context.routes([ForgetPerson.self, LiftErasure.self])
             + context.routes([
-                ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self, ReplayGroup.self,
+                ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, ReplayJob.self,
                 ListFailures.self, SignalJob.self, ListSteps.self, ListLog.self, ResolveJob.self, RunJobNow.self,
+                CountBulkAction.self, ListBulkActions.self, ShowBulkAction.self, StartBulkAction.self,
+                ContinueBulkAction.self, StopBulkAction.self,
                 ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self,
                 ListSchedules.self, ShowSchedule.self, RunSchedule.self, PauseSchedule.self, RemoveSchedule.self,
                 ShowStatus.self, ListPauses.self, Pause.self, Resume.self,

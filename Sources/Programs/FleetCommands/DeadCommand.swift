@@ -144,6 +144,9 @@ struct DeadCommand: AsyncParsableCommand {
             try await report {
                 let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
                 let loaded = try settings.load()
+                if case .jobs(let cause) = DeadTarget(target), change.isNone, from == nil, canary == 1 {
+                    return try await replay(cause: cause, loaded)
+                }
                 if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
                     return try await replay(change, through: remote, loaded)
                 }

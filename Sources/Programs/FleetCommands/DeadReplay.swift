@@ -57,6 +57,18 @@ struct PayloadChange {
     }
 }
 
+/// The waves of a replay that this process runs itself, because it changes payloads or steps. gaia.bulk_advance has the same rules.
+private enum ReplayWaves {
+    static let sizeMax = 625
+
+    static func size(after last: Int) -> Int { min(max(1, 5 * last), sizeMax) }
+
+    /// The job that stops the replay, if there is one.
+    static func failure(in wave: [JobIdentity: JobState], isFirst: Bool) -> JobIdentity? {
+        wave.filter { $0.value.isFinal ? $0.value != .succeeded : isFirst && $0.value == .retrying }.keys.min()
+    }
+}
+
 extension DeadSession {
     func replay(
         _ target: DeadTarget, canary: Int, within limit: Duration, change: PayloadChange, from step: String?
@@ -199,14 +211,23 @@ extension DeadSession {
 }
 
 extension DeadCommand.Replay {
-    /// Over HTTP, the dispatcher runs the waves of a group. Messages can be reached only through the broker.
+    /// The dispatcher runs the waves, so they go on if this process ends.
+    func replay(cause: String, _ loaded: FleetConfiguration) async throws {
+        let counted = try await loaded.count(CountBulkAction("replay", filter: ["cause": cause]))
+        guard counted.jobs > 0 else {
+            let rest = counted.leftAlone.isEmpty ? "to see all: gaia dead list" : "see: gaia bulk show \(counted.id)"
+            throw ProcessFailure(.notFound, "there is no job to replay in '\(target)'; \(rest)")
+        }
+        let started = try await loaded.perform(StartBulkAction(counted.id))
+        let action = try await loaded.follow(started, while: .running, patience: within)
+        try action.requireSuccess()
+        Terminal.print("\(Format.jobs(action.changed)) replayed")
+    }
+
+    /// Messages can be reached only through the broker.
     func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
         if case .jobs = DeadTarget(target) {
-            guard change.isNone, from == nil, canary == 1, within == .seconds(60) else {
-                throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
-            }
-            _ = try await loaded.perform(ReplayGroup(target))
-            return Terminal.print("the dispatcher replays \(target) in waves, and stops if a job fails again")
+            throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
         }
         let failed = try await loaded.perform(FindJobs(target, in: nil)).jobs.filter {
             $0["state"]?.string == JobState.discarded.rawValue

@@ -13,7 +13,7 @@ package struct PageContext: PageBuilder {
     package var context: PageContext { self }
 
     /// Puts the page into the frame, with the outcome of the action that led here.
-    func show(_ page: WebPage) async throws -> PageResponse {
+    package func show(_ page: WebPage) async throws -> PageResponse {
         var page = page
         // The address has only the id of the action, so a link cannot make the page say something else.
         if user.has(.view), let id = Int64(self["done"]) {

@@ -26,7 +26,9 @@ struct OpenTransactionTests {
             finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
         where key !~ '^(due|held|released)';
         insert into gaia.queue (subsystem, urgent, checked_until) values ('test', false, now());
-        insert into gaia.group_replay (fingerprint, actor, cutoff) select fingerprint, 'ada', now() + '1 hour' from gaia.discarded_job limit 1;
+        insert into gaia.bulk_action (id, verb, actor) values ('all', 'replay', 'ada');
+        select gaia.bulk_count('all', '', null, array_agg(subsystem), array_agg(key)) from gaia.discarded_job;
+        update gaia.bulk_action set state = 'running';
         select gaia.limit_set('old1', 1), gaia.limit_close('old1', '1 hour');
         update gaia.limit_closed set until = now() - interval '1 hour';
         """
@@ -122,11 +124,9 @@ struct OpenTransactionTests {
             _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
             _ = try await store.resendResults(term: term)
             _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)
-            for replay in try await store.replays() {
-                try await store.advance(replay, term: term)
-                // As if the wave had ended well.
-                try await store.pool.script("update gaia.group_replay set wave = '{}'")
-            }
+            try await store.advanceBulkActions(term: term)
+            // As if the wave had ended well.
+            try await store.pool.script("update gaia.bulk_action set wave = '{}'")
             _ = try await store.retain(pages: 0..<100, Retention(), term: term)
             _ = try await store.retainRest(Retention(), term: term)
             _ = try await store.retainSignals(Retention(), term: term)

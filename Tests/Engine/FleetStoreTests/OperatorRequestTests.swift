@@ -51,33 +51,11 @@ struct OperatorRequestTests {
         }
     }
 
-    @Test("A group is replayed in waves of 1, 5 and 25, by the current leader only, and without jobs that failed later")
-    func waves() async throws {
+    @Test("Activity is kept for 90 days")
+    func activity() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let store = ledger.store
-            try await store.fill(finished: 700) { _ in }
-            try await store.discardFilled(660)
-            let cutoff = try await store.now()
-            try await store.discardFilled(700)
-            let group = try await store.discardedGroups()[0].name
-            #expect(try await store.startReplay(of: group, by: "ada", before: cutoff, atMost: nil))
-            #expect(try await !store.startReplay(of: group, by: "bo", before: cutoff, atMost: nil))
-            var term: Int64 = 0
-            for size in [1, 5, 25, 2, 0] {
-                term = try await store.beginTerm(name: "d")
-                let before = try #require(try await store.replays().first)
-                try await store.advance(before, term: term - 1)
-                #expect(try await store.replays().first?.waves == before.waves)
-                for _ in 1...2 { try await store.advance(before, term: term) }
-                for running in try await store.replays() { try await store.advance(running, term: term) }
-                #expect(try await store.counts(subsystem: "gaia")[.queued]?.jobs ?? 0 == size)
-                try await ledger.pool.script(
-                    "update gaia.job set state = 'succeeded', finished_at = now() where state = 'queued'")
-            }
-            #expect(try await store.replays(ended: 1).map { "\($0.state) \($0.replayed)" } == ["done 33"])
-            #expect(try await !store.startReplay(of: group, by: "ada", before: cutoff, atMost: 1))
-            #expect(try await store.dropDiscarded(.group(group), before: cutoff) == 0)
-
+            let term = try await store.beginTerm(name: "d")
             for target in ["old", "new"] { _ = try await store.beginAction("drop", on: target, by: "ada") }
             try await ledger.pool.script(
                 "update gaia.operator_action set at = now() - interval '91 days' where target = 'old'")

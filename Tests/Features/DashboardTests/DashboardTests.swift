@@ -195,18 +195,24 @@ struct DashboardTests {
     private func failures(_ visitor: Visitor, _ fleet: TestFleet, _ isFixed: ObservedValue<Bool>) async throws {
         try await run(fleet, "fail", (1...10).map { "group-\($0)" })
         try await visitor.open("/failures", showing: "broken")
-        try await visitor.act("Replay", "A replay of all jobs")
-        try await visitor.sees("1 job replayed. It stopped because group-")
+        try await visitor.click("Replay")
+        try await visitor.sees("Replay 10 jobs?", in: ".prompt")
+        try await visitor.sees("broken", in: ".prompt")
         isFixed.update { $0 = true }
-        try await visitor.fill("limit", "7")
-        try await visitor.act("Replay", "up to 7 jobs")
-        try await visitor.sees("done7 jobs replayed")
+        try await visitor.value("$('.prompt [name=limit]').value = 7")
+        try await visitor.act("Yes, ", asks: false, "Started to replay 7 jobs")
+        try await visitor.sees("done", in: "h1")
         // Without a worker, the first wave cannot end.
         try await fleet.stopFirstWorker()
-        try await visitor.act("Replay", "A replay of all jobs")
-        try await visitor.sees("Wave 1 runs 1 job")
-        try await visitor.act("Stop", asks: false, "was stopped")
-        try await visitor.act("Drop", "Dropped 2 jobs")
+        try await visitor.open("/failures", showing: "broken")
+        try await visitor.act("Replay", "Started to replay 3 jobs")
+        try await visitor.sees("Wave 1 waits for 1 job")
+        try await visitor.act("Stop", asks: false, "Stopped. 1 of 3 jobs replayed")
+        try await visitor.open("/failures", showing: "broken")
+        try await visitor.open(
+            visitor.value("$('main [href^=\"/failure?\"]').getAttribute('href')"), showing: "Drop all")
+        try await visitor.act("Drop", "Started to drop 2 jobs")
+        try await visitor.sees("2 of 2 jobs dropped")
     }
 
     private func controls(_ visitor: Visitor, _ store: FleetStore) async throws {
@@ -328,8 +334,8 @@ struct DashboardTests {
             let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
             try await run(web.fleet, "fail secret", (1...7).map { "k\($0)" })
             let group = try await store.discardedGroups()[0].name
-            let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
-            let confirmed = replay + "&confirmed=yes"
+            let id = try await store.addBulkAction(.replay, on: JobFilter(cause: group), by: "ada", within: testTimeout)
+            let confirmed = "verb=start+bulk+action&id=\(id)"
 
             let (secret, pull) = try await (web.addToken("bo", "view"), web.addToken("robot", "enqueue:test"))
             for wrong in [pull, "wrong", ""] {
@@ -367,13 +373,13 @@ struct DashboardTests {
             }
             #expect(try await owner.get("/action?\(confirmed)").status == 303)
             #expect(try await owner.get("/jobs?after=nonsense").status == 422)
-            #expect(try await owner.post("/action", replay).text.contains("Yes, replay group"))
+            #expect(try await owner.get("/bulk?id=\(id)").text.contains("Yes, replay 7 jobs"))
             #expect(try await store.actions(atMost: 1).isEmpty)
 
             isFixed.update { $0 = true }
             #expect(try await owner.post("/action", confirmed).status == 303)
             try web.servers[0].process.signal(SIGKILL)
-            try await eventually("the replay to end") { try await store.replays(ended: 1).first?.state == "done" }
+            try await eventually("the replay to end") { try await store.bulkAction(id)?.state == .done }
             #expect(try await store.discardedGroups().isEmpty)
             try web.servers[1].process.signal(SIGTERM)
             #expect(await web.servers[1].process.exitStatus(within: testTimeout) == .exited(0))

@@ -140,6 +140,7 @@ private struct Bench {
         {
             return status == .exited(65)
         }
+        if command.hasPrefix("gaia bulk continue") || command.hasPrefix("gaia bulk stop") { return status == .exited(65) }
         if command.hasPrefix("gaia service remove") { return status == .exited(66) }
         if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory model remove") {
             return status == .exited(66)
@@ -197,6 +198,9 @@ private struct Bench {
         case "JOB" where command.hasPrefix("gaia job signal"): return try await waitingJob()
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()
         case "RUN": return try await waitingRun(isCancelled: command.hasPrefix("gaia run retry"))
+        case "ACTION":
+            return try await fleet.store.addBulkAction(
+                .cancel, on: JobFilter(key: waitingJob()), by: "test", within: testTimeout)
         case "MESSAGE": return try await deadMessage()
         default: return word
         }

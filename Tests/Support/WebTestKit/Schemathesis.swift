@@ -38,7 +38,7 @@ package enum Schemathesis {
                     "\(fleet.url)/openapi.json", "--header",
                     "Authorization: Bearer \(isPull ? pull.secret : HTTPFleet.token)",
                     "--include-tag-regex", "^(\(tags.joined(separator: "|")))$", "--phases",
-                    isPull || tags == ["control"] || tags == ["runs"]
+                    isPull || ["control", "runs", "bulk"].contains(tags[0])
                         ? "coverage,fuzzing" : "examples,coverage,fuzzing,stateful",
                     "--checks", "all", "--max-examples", "20", "--seed", "1", "--generation-database", "none",
                     "--request-timeout", "240", "--no-color",

@@ -12,8 +12,8 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 21), (["workers", "handlers"], 19), (["control"], 17),
-            (["runs"], 4),
+            (["jobs", "schedules", "registry", "service"], 20), (["workers", "handlers"], 19), (["control"], 17),
+            (["runs"], 4), (["bulk"], 6),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
         try await Schemathesis.check(tags: tags, operations: operations)
@@ -32,7 +32,7 @@ struct HTTPAPIContractTests {
                 ("/v1/job-explanations", "get", ["200", "404", "500"]),
                 ("/v1/jobs/{subsystem}/{key}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/jobs/{subsystem}/{job}/signals", "post", ["200", "202", "404", "409", "415", "422", "500"]),
-                ("/v1/failures/{group}/replay", "post", ["200", "404", "409", "415", "422", "500"]),
+                ("/v1/bulk-actions/{id}/start", "post", ["200", "404", "409", "415", "422", "500"]),
                 ("/v1/schedules", "get", ["200", "500"]),
                 ("/v1/schedules/{name}", "get", ["200", "404", "500"]),
                 ("/v1/schedules/{name}/run", "post", ["200", "202", "404", "409", "415", "422", "500"]),

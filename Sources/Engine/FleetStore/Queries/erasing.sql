@@ -53,6 +53,12 @@ select count(*) from screened where rest is distinct from payload;
 -- $1 the names under which they can have acted
 update gaia.operator_action set actor = '(erased)' where actor = any ($1::text[]);
 
+-- name: eraseFilters
+-- Removes the filters of bulk actions that name a person. A run is often named after its person. An action that has been counted goes on.
+-- $1 id
+update gaia.bulk_action set filter = null, search_cursor = '', state = case state when 'counting' then 'abandoned' else state end
+where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0;
+
 -- name: eraseScreen
 -- For each job of a message: whether it names erased people, and if so, what is left of its payload.
 -- $1 types, $2 subjects, $3 payloads

@@ -143,9 +143,9 @@ with now_leading as (
     returning 1
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
-), replays as (
-    delete from gaia.group_replay
-    where state <> 'running' and started_at < now() - interval '90 days' and exists (select from now_leading)
+), bulk_actions as (
+    delete from gaia.bulk_action
+    where not has_rows and created_at < now() - interval '90 days' and exists (select from now_leading)
 ), cron_jobs as (
     delete from gaia.cron_job
     where ctid = any (array(

@@ -558,26 +558,56 @@ create table gaia.operator_action (
 create index operator_action_target on gaia.operator_action (target, id);
 create index operator_action_age on gaia.operator_action (at);
 
--- The replay of discarded jobs with one cause, in growing waves. The leading dispatcher advances it.
-create table gaia.group_replay (
-    id bigint generated always as identity primary key,
-    fingerprint text not null,
+-- Replays, cancels or drops the jobs that match a filter: see bulk.sql.
+create table gaia.bulk_action (
+    -- Random, so that an old form names no other action after a restore.
+    id text primary key default left(md5(gen_random_uuid()::text), 12),
+    verb text not null check (verb in ('replay', 'cancel', 'drop')),
+    -- A `JobFilter`. Null if it named a person who is erased.
+    filter jsonb,
+    includes_cleanup boolean not null default false,
     actor text not null,
-    -- Only jobs that were discarded before this time: the operator has not seen later ones.
-    cutoff timestamptz not null,
-    -- Null for all.
-    jobs_max bigint check (jobs_max > 0),
-    state text not null default 'running' check (state in ('running', 'done', 'failed', 'stopped')),
-    waves integer not null default 0,
-    replayed bigint not null default 0,
-    -- The jobs of the last wave, and the one that failed again, as SUBSYSTEM/KEY.
-    wave text[] not null default '{}',
+    -- 'ready': it is counted, and waits to be started. 'failed': a replayed job has failed again.
+    state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),
+    search_cursor text not null default '',
+    -- What was counted: the jobs with their types and states, and the other matches by gaia.bulk_objection.
+    jobs bigint not null default 0,
+    types text[] not null default '{}',
+    states jsonb not null default '{}',
+    left_alone jsonb not null default '{}',
+    -- Whether there were more jobs than one action takes.
+    is_cut boolean not null default false,
+    -- The message of cancelled jobs.
+    reason text not null default 'cancelled by an operator',
+    -- The jobs that it has acted on, and those that had changed since the count.
+    changed bigint not null default 0,
+    skipped bigint not null default 0,
+    -- Whether a replay goes on past failures, and its jobs by gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
+    continues boolean not null default false,
+    passed bigint not null default 0,
+    failures bigint not null default 0,
     failed_job text,
-    started_at timestamptz not null default now(),
-    unique (fingerprint, cutoff)
+    waves integer not null default 0,
+    -- The jobs that the replay waits for.
+    wave text[] not null default '{}',
+    -- False once it has ended and its rows in gaia.bulk_job are deleted.
+    has_rows boolean not null default true,
+    created_at timestamptz not null default now(),
+    changed_at timestamptz not null default now()
 );
+create index bulk_action_open on gaia.bulk_action (state) where has_rows;
+create index bulk_action_age on gaia.bulk_action (created_at);
 
-create unique index group_replay_running on gaia.group_replay (fingerprint) where state = 'running';
+-- The jobs that a bulk action has counted and not yet acted on, in its order.
+create table gaia.bulk_job (
+    action text not null,
+    place bigint[] not null,
+    subsystem text not null,
+    key text not null,
+    -- When the job was created or last replayed. With another time, it is no longer what was counted.
+    since timestamptz not null,
+    primary key (action, place, subsystem, key)
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);
 
 -- Events that must not be lost. A transaction writes them with the change that they report. The leading dispatcher publishes them
 -- to gaia.events, and deletes them when the broker has confirmed them. So each is published at least once.

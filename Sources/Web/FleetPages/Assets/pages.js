@@ -129,7 +129,7 @@ function problem(text) {
 }
 
 async function send(form, button) {
-  const response = await fetch(form.action, {method: "POST", body: new URLSearchParams(new FormData(form, button))});
+  const response = await fetch(button?.getAttribute("formaction") ?? form.action, {method: "POST", body: new URLSearchParams(new FormData(form, button))});
   if (extension && new URL(response.url).searchParams.has("answered") && response.ok) {
     extension.answered(form, parse(await response.text()));
     return void sending.delete(form);

@@ -82,6 +82,10 @@ def filter_failure(context, failure, case, response):
     # Only one decision has an output, and the name of a step counts bytes and has no slash.
     if response.status_code == 422 and any(map(response.text.count, ("an output needs", "cannot name a step", "a reason cannot contain"))):
         return False
+    # The conditions of a filter have their own rules, and options depend on the verb.
+    bulk_rules = "'from'", "'until'", "'exact'", "1000 bytes", "'all' is only for", "the reason can have"
+    if case.path.startswith("/v1/bulk-actions") and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
+        return False
     # The types of a registration must fit its subsystems.
     if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
         return False

@@ -1,0 +1,15 @@
+import FleetModel
+import FleetStore
+
+/// Counts and performs bulk actions. Their state is in the ledger, so the next leader continues them.
+struct BulkDuty: Duty {
+    let store: FleetStore
+    let wakeUp = AsyncSignal()
+
+    var name: String { "bulk" }
+
+    func round(term: Int64) async throws -> Duration {
+        let (isActive, hasMore) = try await store.advanceBulkActions(term: term)
+        return hasMore ? .zero : isActive ? .milliseconds(200) : .seconds(1)
+    }
+}

@@ -1,0 +1,58 @@
+-- Bulk actions. The rules are in Schema/bulk.sql.
+
+-- name: bulkAdd
+-- An actor has at most five actions that have not started: a further one replaces the oldest.
+-- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs
+with replaced as (
+    update gaia.bulk_action set state = 'abandoned'
+    where state in ('counting', 'ready') and id in (
+        select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = $3 order by created_at desc offset 4)
+)
+insert into gaia.bulk_action (verb, filter, actor, includes_cleanup) values ($1, $2::text::jsonb, $3, $4)
+returning id;
+
+-- name: bulkCount
+-- $1 id, $2 the cursor from which the search went on, $3 its next cursor or null, $4 subsystems, $5 keys
+select gaia.bulk_count($1, $2, $3, $4, $5)::text;
+
+-- name: bulkShow
+-- $1 id
+select * from gaia.bulk_action where id = $1 and state <> 'abandoned';
+
+-- name: bulkList
+-- The actions that run or have failed, then the latest that have ended.
+-- $1 the most of the former, $2 the most of the latter
+(select * from gaia.bulk_action where has_rows and state in ('running', 'failed')
+    order by state desc, created_at desc limit $1)
+union all
+(select * from gaia.bulk_action where state in ('done', 'stopped') order by created_at desc limit $2);
+
+-- name: bulkDue
+-- In random order, so that each gets its turn.
+-- $1 at most
+select * from gaia.bulk_action where has_rows and state in ('counting', 'running') order by random() limit $1;
+
+-- name: bulkLock
+-- Precedes `SQL.bulkStart` in its transaction, so that the limit is exact. The bytes of the lock class spell "GAIK".
+select pg_advisory_xact_lock(1195460939, 0)::text;
+
+-- name: bulkStart
+-- $1 id, $2 the state that it must have, $3 actor, $4 the most jobs or null, $5 past failures, $6 reason or null, $7 the most that run
+update gaia.bulk_action
+set state = 'running', actor = $3, jobs = least(jobs, $4::int8), continues = $5, reason = coalesce($6::text, reason), changed_at = now()
+where id = $1 and state = $2 and (state = 'failed' or changed_at > now() - interval '1 hour')
+  and (select count(*) from gaia.bulk_action where has_rows and state = 'running') < $7::int8;
+
+-- name: bulkStop
+-- It waits for a batch that is under way, so no job is changed after it.
+-- $1 id
+update gaia.bulk_action set state = 'stopped', changed_at = now()
+where id = $1 and state in ('running', 'failed');
+
+-- name: bulkAdvance
+-- $1 id, $2 term
+select gaia.bulk_advance($1, $2);
+
+-- name: bulkTidy
+-- $1 term
+select gaia.bulk_tidy($1);

@@ -1,0 +1,221 @@
+-- Bulk actions: replay, cancel or drop the jobs that match a filter. See docs/dashboard.md.
+--
+--   counting ─▶ ready ─▶ running ─▶ done
+--       │         │       │ ▲  └──▶ stopped
+--       ▼         ▼       ▼ │         ▲
+--        abandoned       failed ──────┘
+--
+-- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
+-- reaches only the jobs that it has counted, and each at most once.
+
+-- Why an action leaves a job alone: 'clean-up', 'dropped', 'run-cancelled' or the job's state. Null if it does not.
+create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job) returns text
+language sql stable as $$
+    select case
+        when a.verb = 'cancel' then
+            case when j.finished_at is not null then j.state when j.is_cleanup and not a.includes_cleanup then 'clean-up' end
+        when j.state <> 'discarded' then j.state
+        -- Also a job that an operator has resolved, or that a debounced job has replaced.
+        when not exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key) then 'dropped'
+        -- Its claim would cancel it, and its error would leave the failures.
+        when a.verb = 'replay' and j.run is not null and gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'run-cancelled'
+    end
+$$;
+
+-- The order of an action. A job is cancelled before the jobs whose end would let it start. A child is replayed before its caller,
+-- which has failed after it, and the jobs of a group as they were enqueued.
+create or replace function gaia.bulk_place(verb text, j gaia.job) returns bigint[]
+language sql stable as $$
+    select case
+        when verb <> 'cancel' then array[
+            gaia.microseconds(case when j.group_name is not null and j.steps = 0 then j.created_at else j.finished_at end),
+            gaia.microseconds(j.finished_at)]
+        when j.group_name is not null then coalesce(
+            (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
+        else array[
+            case when j.not_before = gaia.never() or j.state = 'scheduled' and j.steps > 0 then 1 when j.state <> 'running' then 3 else 4 end,
+            -gaia.microseconds(j.created_at)] end
+$$;
+
+create or replace function gaia.add_counts(counts jsonb, more jsonb) returns jsonb
+language sql immutable as $$
+    select counts || coalesce(jsonb_object_agg(key, value::bigint + coalesce((counts ->> key)::bigint, 0)), '{}') from jsonb_each_text(more)
+$$;
+
+-- Adds the matches that the search has found from `the_cursor` on. `next_cursor` is null at its end. A repeat changes nothing.
+create or replace function gaia.bulk_count(the_id text, the_cursor text, next_cursor text, subsystems text[], keys text[]) returns void
+language plpgsql as $$
+declare
+    jobs_max constant integer := 1000000;
+    a gaia.bulk_action;
+begin
+    select * into a from gaia.bulk_action where id = the_id and state = 'counting' and search_cursor = the_cursor for update;
+    if not found then
+        return;
+    end if;
+    with matched as materialized (
+        select j.* from unnest(subsystems, keys) n (subsystem, key), lateral (
+            select subsystem, key, type, state, coalesce(replayed_at, created_at) as since, gaia.bulk_objection(a, j) as objection,
+                gaia.bulk_place(a.verb, j) as place
+            from gaia.job j where subsystem = n.subsystem and key = n.key offset 0) j
+    ), taken as materialized (
+        select * from matched where objection is null limit jobs_max - a.jobs
+    ), stored as (
+        insert into gaia.bulk_job select a.id, place, subsystem, key, since from taken on conflict do nothing
+    )
+    select a.jobs + (select count(*) from taken), a.jobs + (select count(*) from matched where objection is null) > jobs_max,
+        array(select unnest(a.types) union select type from taken order by 1),
+        gaia.add_counts(a.states, (select jsonb_object_agg(state, n) from (select state, count(*) n from taken group by 1) s)),
+        gaia.add_counts(a.left_alone, (
+            select jsonb_object_agg(objection, n) from (select objection, count(*) n from matched where objection is not null group by 1) s))
+    into a.jobs, a.is_cut, a.types, a.states, a.left_alone;
+    if next_cursor is null or a.is_cut then
+        a.state := 'ready';
+        -- Somebody can search for a person who is erased already.
+        if gaia.erased_among(array[a.filter ->> 'subject']) <> '{}' then
+            a.filter := null;
+        end if;
+    end if;
+    update gaia.bulk_action
+    set (state, filter, jobs, is_cut, types, states, left_alone) = (a.state, a.filter, a.jobs, a.is_cut, a.types, a.states, a.left_alone),
+        search_cursor = case a.state when 'counting' then next_cursor else '' end, changed_at = now()
+    where id = a.id;
+end $$;
+
+-- What a replay makes of a job of its wave: 'passed', 'failed', 'busy', or 'blocked' if it cannot run before an operator acts.
+create or replace function gaia.wave_verdict(a gaia.bulk_action, j gaia.job) returns text
+language sql stable as $$
+    select case
+        when j.state = 'succeeded' then 'passed'
+        when j.finished_at is not null then 'failed'
+        -- Until a job has passed, one failed attempt shows that the cause is not fixed. Later, some of many attempts fail by chance.
+        when j.state = 'retrying' and (a.passed = 0 or a.continues) then 'failed'
+        -- It can be behind a job that a later wave replays.
+        when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'blocked'
+        -- A step can wait for days.
+        when j.state = 'scheduled' and (
+            select wait = 'sleeping' and j.not_before > now() + '1 minute' or wait is not null and j.replayed_at < now() - interval '1 minute'
+            from gaia.wait_of(j.subsystem, j.key, j.not_before) wait) then 'passed'
+        else 'busy' end
+$$;
+
+-- Acts on the next jobs of a running action: a wave of a replay when the last one has ended, and otherwise a batch. It waits for no
+-- job's row. Returns whether it has got further.
+create or replace function gaia.bulk_advance(the_id text, the_term bigint) returns boolean
+language plpgsql as $$
+declare
+    batch_max constant integer := 625;
+    a gaia.bulk_action;
+    old gaia.bulk_action;
+    one record;
+    j gaia.job;
+    room integer;
+    failed text[];
+    rows_done tid[] := '{}';
+    subsystems text[] := '{}';
+    keys text[] := '{}';
+    -- Groups with a locked job, as SUBSYSTEM/GROUP. Their other jobs must wait for it, to keep the order.
+    held text[] := '{}';
+begin
+    select * into a from gaia.bulk_action
+    where id = the_id and state = 'running' and exists (select from gaia.leader where term = the_term)
+    for update skip locked;
+    if not found then
+        return false;
+    end if;
+    old := a;
+    select coalesce(array_agg(job order by n) filter (where verdict = 'busy'), '{}'), array_agg(job order by n) filter (where verdict = 'failed'),
+        a.passed + count(*) filter (where verdict = 'passed')
+    into a.wave, failed, a.passed
+    from unnest(old.wave) with ordinality w (job, n), lateral (
+        select gaia.wave_verdict(old, o) as verdict from gaia.job o
+        where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) offset 0) v;
+    if failed is not null then
+        a.failures := a.failures + cardinality(failed);
+        a.failed_job := failed[1];
+        a.state := case when a.continues then 'running' else 'failed' end;
+    end if;
+
+    if a.state = 'running' and a.wave = '{}' then
+        -- Waves of 1, 5, 25 … jobs.
+        room := least(batch_max, a.jobs - a.changed - a.skipped,
+            case when a.verb = 'replay' then 1 + 4 * case when a.continues then a.changed else a.passed end end);
+        for one in select ctid, * from gaia.bulk_job where action = a.id order by place, subsystem, key limit 4 * batch_max loop
+            exit when cardinality(keys) = room or a.changed + a.skipped = a.jobs;
+            select * into j from gaia.job where subsystem = one.subsystem and key = one.key for no key update skip locked;
+            if not found then
+                select * into j from gaia.job where subsystem = one.subsystem and key = one.key;
+                if found then
+                    held := held || (j.subsystem || '/' || j.group_name);
+                    continue;
+                end if;
+            end if;
+            continue when j.subsystem || '/' || j.group_name = any (held);
+            if coalesce(j.replayed_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j) is not null then
+                a.skipped := a.skipped + 1;
+            else
+                if a.verb = 'cancel' and not gaia.cancel_at_once(j.subsystem, j.key, a.reason) then
+                    held := held || (j.subsystem || '/' || j.group_name);
+                    continue;
+                elsif a.verb = 'cancel' and j.state <> 'running' then
+                    -- Workers read all recent requests, and this one has done its work.
+                    delete from gaia.cancellation where subsystem = j.subsystem and key = j.key;
+                elsif a.verb = 'drop' then
+                    delete from gaia.discarded_job where subsystem = j.subsystem and key = j.key;
+                end if;
+                a.changed := a.changed + 1;
+                subsystems := subsystems || j.subsystem;
+                keys := keys || j.key;
+            end if;
+            rows_done := rows_done || one.ctid;
+        end loop;
+        if not found then
+            a.state := 'done';
+        end if;
+        delete from gaia.bulk_job where ctid = any (rows_done);
+        if a.verb = 'replay' and keys <> '{}' then
+            perform gaia.run_again(subsystems, keys, 'run again by an operator, with the bulk action ' || a.id);
+            a.wave := array(select s || '/' || k from unnest(subsystems, keys) n (s, k));
+            a.waves := a.waves + 1;
+        elsif a.changed + a.skipped = a.jobs then
+            a.state := 'done';
+        end if;
+    end if;
+    if a is not distinct from old then
+        return false;
+    end if;
+    update gaia.bulk_action
+    set (state, changed, skipped, passed, failures, failed_job, waves, wave)
+        = (a.state, a.changed, a.skipped, a.passed, a.failures, a.failed_job, a.waves, a.wave), changed_at = now()
+    where id = a.id;
+    return rows_done <> '{}';
+end $$;
+
+-- Ends actions that nobody has started or continued, and deletes some rows that ended actions no longer need. Returns whether more are left.
+create or replace function gaia.bulk_tidy(the_term bigint) returns boolean
+language plpgsql as $$
+declare
+    rows_max constant integer := 10000;
+    ended text;
+    deleted integer;
+begin
+    if not exists (select from gaia.leader where term = the_term) then
+        return false;
+    end if;
+    update gaia.bulk_action set state = case state when 'failed' then 'stopped' else 'abandoned' end
+    where has_rows and (state in ('counting', 'ready') and changed_at < now() - interval '1 hour'
+        or state = 'failed' and changed_at < now() - interval '7 days');
+    select id into ended from gaia.bulk_action where has_rows and state in ('done', 'stopped', 'abandoned') limit 1;
+    if not found then
+        return false;
+    end if;
+    delete from gaia.bulk_job where ctid = any (array(select ctid from gaia.bulk_job where action = ended limit rows_max));
+    get diagnostics deleted = row_count;
+    if deleted < rows_max then
+        delete from gaia.bulk_action where id = ended and state = 'abandoned';
+        update gaia.bulk_action set has_rows = false where id = ended;
+    end if;
+    return true;
+end $$;
+
+revoke execute on function gaia.bulk_count, gaia.bulk_advance, gaia.bulk_tidy from public;

@@ -1,0 +1,158 @@
+import FleetHost
+import FleetModel
+import FleetPages
+import FleetStatus
+import FleetStore
+
+extension DashboardPages {
+    private static func link(toBulkAction id: String) -> String { address("/bulk", ["id": id]) }
+
+    /// A button that counts the matches of a filter, and then asks whether to start. Nothing for viewers.
+    ///
+    /// - Parameter filter: ``JobFilter/fields``.
+    func bulkButton(_ title: String, _ verb: BulkAction.Verb, _ filter: [String: String], isPrimary: Bool = false)
+        -> HTML
+    {
+        guard isOperator else { return "" }
+        return """
+            <form method='post' action='/bulk-count'>\(HTML.hidden(filter.merging(["verb": verb.rawValue]) { $1 }))\
+            <button\(if: isPrimary, " class='primary'")>\(title)</button></form>
+            """
+    }
+
+    /// The buttons that can apply to the matches of a search.
+    func bulkButtons(_ filter: JobFilter) -> HTML {
+        let state = JobState(rawValue: filter.state)
+        let canReplay = filter.state.isEmpty || state == .discarded
+        let canCancel = filter.cause.isEmpty && state?.isFinal != true && state != .indeterminate
+        return """
+            \(if: canReplay, bulkButton("Replay discarded…", .replay, filter.fields))\
+            \(if: canCancel, bulkButton("Cancel unfinished…", .cancel, filter.fields))
+            """
+    }
+
+    /// Answers a ``bulkButton(_:_:_:isPrimary:)``.
+    func countBulkAction() async throws -> PageResponse {
+        var request = CountBulkAction(self["verb"], filter: fields.filter { JobFilter.fieldNames.contains($0.key) })
+        if !self["again"].isEmpty {
+            guard let filter = try await store.bulkAction(self["again"])?.filter else {
+                throw PageError("This count is no longer kept. Search for the jobs again.", status: 404)
+            }
+            request = CountBulkAction("cancel", filter: filter.fields, all: true)
+        }
+        let action = try await request.perform(in: operations)
+        if action.state == .counting { return .redirect(to: Self.link(toBulkAction: action.id)) }
+        return try await context.show(question(action))
+    }
+
+    /// The script shows it in a dialog.
+    private func question(_ action: BulkView) async throws -> WebPage {
+        let filter = try await store.bulkAction(action.id)?.filter
+        let back = address("/jobs", filter?.subject.isEmpty == true ? filter?.fields ?? [:] : [:])
+        let canStart = isOperator && action.jobs > 0
+        let options: HTML = """
+            <label>The most jobs to replay<input type='number' name='limit' min='1' placeholder='all'></label>
+            <label>If a job fails again<select name='failures'><option value='stop'>Stop the replay</option>\
+            <option value='continue'>Continue past failures</option></select></label>
+            """
+        let cleanup: HTML = """
+            <button formaction='/bulk-count' name='again' value='\(action.id)'>Count clean-up jobs too</button>
+            """
+        let title = action.jobs > 0 ? "\(action.title)?" : "No job to \(action.verb.rawValue)"
+        return WebPage(
+            title: "Confirm", menu: "/jobs",
+            content: """
+                <form class='prompt' method='post' action='/action'>\
+                \(HTML.hidden(["verb": "start bulk action", "id": action.id]))<h1>\(title)</h1>\(try await cause(filter))
+                <p>\(for: action.findings, { "\($0, max: 1_500) " })</p><p class='hint'>\(action.effect)</p>
+                \(if: canStart && action.verb == .replay, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
+                \(if: canStart, "<button class='primary'>Yes, \(action.title.lowercased())</button>")\
+                \(if: isOperator && action.leftAlone["clean-up"] != nil, cleanup)</div></form>
+                """)
+    }
+
+    private func cause(_ filter: JobFilter?) async throws -> HTML {
+        guard let name = filter?.cause, !name.isEmpty, let group = try await store.discardedGroup(name) else {
+            return ""
+        }
+        let error = [group.host, group.message].filter { !$0.isEmpty }.joined(separator: ": ")
+        return "<p><b>\(group.code, max: 100)</b> Latest error: \(content(error, of: group.type, max: 300))</p>"
+    }
+
+    func bulkPage() async throws -> WebPage {
+        let action = try await ShowBulkAction(self["id"]).perform(in: operations)
+        if action.state == .ready { return try await question(action) }
+        let counting: HTML =
+            "<p role='status'>The dispatcher counts the jobs. Nothing is changed until you confirm the count.</p>"
+        let cause = try await cause(store.bulkAction(action.id)?.filter)
+        let findings: HTML = "\(cause)\(for: action.findings, { "<p>\($0, max: 1_500)</p>" })"
+        let actions = try await store.actions(on: action.id, atMost: Self.rowsMax)
+        return WebPage(
+            title: "Bulk action", menu: "/jobs", refresh: [.done, .stopped].contains(action.state) ? 0 : 1,
+            content: """
+                <header><h1>\(action.title) \(HTML.state(action.state.rawValue))</h1><div>\(controls(action))</div></header>
+                \(HTML.section("Progress", action.state == .counting ? counting : progress(action)))
+                \(HTML.section("Jobs", findings))
+                \(activity(actions))
+                """)
+    }
+
+    /// The actions that run or have failed, and the latest others. Nothing if there are none.
+    func bulkActions(ended: Int = 3) async throws -> HTML {
+        let actions = try await store.bulkActions(ended: ended).map { BulkView($0, in: operations) }
+        if actions.isEmpty { return "" }
+        let table = HTML.table(["Action", "State", "Progress", "By", "#Counted", ""], actions, bytesMax: 12_000) {
+            [
+                "<a href='\(Self.link(toBulkAction: $0.id))'>\($0.title)</a><small>\($0.filter, max: 200)</small>",
+                .state($0.state.rawValue), "\($0.progress)", "\($0.actor, max: 100)", .time($0.createdAt), controls($0),
+            ]
+        }
+        return .section("Bulk actions", table)
+    }
+
+    private func progress(_ action: BulkView) -> HTML {
+        func link(_ job: String?) -> HTML? { job.flatMap { JobIdentity($0) }.map { HTML.link(to: $0) } }
+        let failed: HTML? = link(action.failedJob).map {
+            action.state == .failed ? "It stopped because \($0) failed again." : "The latest failure is \($0)."
+        }
+        let wave: HTML? = link(action.waitsFor).map {
+            "Wave \(action.waves) waits for \(Format.jobs(action.waiting)), such as \($0). That page says why."
+        }
+        let isIdle = action.state == .running && action.changed + action.skipped == 0
+        return """
+            <p>\(HTML.meter(action.changed + action.skipped, of: action.jobs))</p>
+            <p>\(action.progress) \(failed ?? "") \(wave ?? "")\(if: isIdle, "It waits for the dispatcher.")</p>
+            """
+    }
+
+    private func controls(_ action: BulkView) -> HTML {
+        let id = ["id": action.id]
+        let canContinue = action.state == .failed && action.changed + action.skipped < action.jobs
+        return """
+            \(if: canContinue, button("Continue past failures", "continue bulk action", id))\
+            \(if: [.running, .failed].contains(action.state), button("Stop", "stop bulk action", id))
+            """
+    }
+
+    // MARK: Actions
+
+    /// Its form was the question.
+    func startBulkAction() throws -> Action {
+        let request = StartBulkAction(
+            self["id"], limit: try number("limit", 1...1_000_000_000), pastFailures: self["failures"] == "continue")
+        return Action(request, in: operations, question: nil, destination: Self.link(toBulkAction: self["id"]))
+    }
+
+    func continueBulkAction() async throws -> Action {
+        let action = try await ShowBulkAction(self["id"]).perform(in: operations)
+        let rest = Format.jobs(action.jobs - action.changed - action.skipped)
+        return Action(
+            ContinueBulkAction(action.id), in: operations,
+            question: "Replay the other \(rest), even if they fail again? Filter: \(action.filter.prefix(500)).",
+            destination: Self.link(toBulkAction: action.id))
+    }
+
+    func stopBulkAction() -> Action {
+        Action(StopBulkAction(self["id"]), in: operations, question: nil, destination: Self.link(toBulkAction: self["id"]))
+    }
+}

@@ -1,0 +1,251 @@
+import FleetModel
+import FleetStatus
+import FleetStore
+import FleetWeb
+import HTTPTypes
+
+/// A ``BulkAction`` for pages, commands and clients.
+package struct BulkView: Codable, Sendable {
+    package let id, actor, createdAt, changedAt: String
+    package let verb: BulkAction.Verb
+    package let state: BulkAction.State
+    /// The filter in words, without a subject that the caller must not see.
+    package let filter: String
+    package let types: [String]
+    package let states, leftAlone: [String: Int]
+    package let isCut, pastFailures: Bool
+    package let jobs, changed, skipped, failures, waves, waiting: Int
+    /// As `SUBSYSTEM/KEY`: one of the ``waiting`` jobs of the wave, and the latest job that failed again.
+    package let waitsFor, failedJob: String?
+
+    enum CodingKeys: String, CodingKey {
+        case id, actor, verb, state, filter, types, states, jobs, changed, skipped, failures, waves, waiting
+        case createdAt = "created_at"
+        case changedAt = "changed_at"
+        case leftAlone = "left_alone"
+        case isCut = "is_cut"
+        case pastFailures = "past_failures"
+        case waitsFor = "waits_for"
+        case failedJob = "failed_job"
+    }
+
+    package init(_ action: BulkAction, in context: OperationContext) {
+        (id, actor, createdAt, verb, state) = (action.id, action.actor, action.createdAt, action.verb, action.state)
+        (types, states, leftAlone, isCut) = (action.types, action.states, action.leftAlone, action.isCut)
+        (jobs, changed, skipped, failures) = (action.jobs, action.changed, action.skipped, action.failures)
+        (pastFailures, waves, failedJob, changedAt) = (action.continues, action.waves, action.failedJob, action.changedAt)
+        let wave = action.state == .running ? action.wave : []
+        (waiting, waitsFor) = (wave.count, wave.first)
+        var shown = action.filter
+        if shown?.subject.isEmpty == false, action.types.contains(where: context.hides) { shown?.subject = "(hidden)" }
+        filter = shown?.description ?? "(erased)"
+    }
+
+    /// Such as "Replay 42 jobs".
+    package var title: String {
+        let word = verb.rawValue.prefix(1).uppercased() + verb.rawValue.dropFirst()
+        return "\(word) \(state == .counting ? "at least " : "")\(Format.jobs(jobs))"
+    }
+
+    /// What was counted, in sentences.
+    package var findings: [String] {
+        func list(_ counts: [String: Int]) -> String {
+            let words = ["clean-up": "for clean-up", "run-cancelled": "in a cancelled run"]
+            return counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
+                .map { "\(Format.count($0.value)) \(words[$0.key] ?? $0.key)" }.joined(separator: ", ")
+        }
+        let more = types.count > 5 ? " and \(types.count - 5) more" : ""
+        return [
+            "Filter: \(filter).",
+            states.isEmpty ? nil : "Counted: \(list(states)), of \(types.prefix(5).joined(separator: ", "))\(more).",
+            leftAlone.isEmpty ? nil : "Left alone: \(list(leftAlone)).",
+            isCut ? "More jobs match than one action takes. Repeat it for the rest." : nil,
+        ].compactMap(\.self)
+    }
+
+    /// What a start does, in sentences.
+    package var effect: String {
+        switch verb {
+        case .replay:
+            "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone."
+        case .cancel:
+            "Waiting jobs never run, and running jobs are told to stop. Jobs that arrive later are left alone, "
+                + "and so are jobs that are still only in the broker's queue."
+        case .drop:
+            "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
+                + "and jobs that wait for their success are cancelled."
+        }
+    }
+
+    package var progress: String {
+        let done = [.replay: "replayed", .cancel: "cancelled or told to stop", .drop: "dropped"][verb] ?? ""
+        return "\(Format.count(changed)) of \(Format.jobs(jobs)) \(done)."
+            + (skipped == 0 ? "" : " \(Format.count(skipped)) had changed since the count.")
+            + (failures == 0 ? "" : " \(Format.count(failures)) failed again.")
+    }
+}
+
+extension OperationContext {
+    fileprivate func bulkAction(_ id: String) async throws -> BulkView {
+        guard id.utf8.count <= 100, !id.utf8.contains(0), let action = try await store.bulkAction(id) else {
+            throw Problem(
+                .notFound,
+                "there is no bulk action '\(id.prefix(100))'; a count is kept for an hour, so count the jobs again")
+        }
+        return BulkView(action, in: self)
+    }
+
+    /// Erasing a person does not reach the actors of bulk actions. Activity has the user.
+    fileprivate var bulkActor: String { caller?.user == nil ? actor : "a user" }
+}
+
+/// Counts the jobs for a new bulk action. It changes no job: ``StartBulkAction`` does.
+package struct CountBulkAction: FleetOperation {
+    package static let endpoint = Endpoint(
+        .post, "/v1/bulk-actions", needs: .grant(.operate), members: ["verb", "filter", "all"])
+    let verb: String
+    let filter: [String: String]
+    let all: Bool?
+
+    /// - Parameters:
+    ///   - filter: ``JobFilter/fields``.
+    ///   - all: whether to cancel clean-up jobs too.
+    package init(_ verb: String, filter: [String: String], all: Bool = false) {
+        (self.verb, self.filter, self.all) = (verb, filter, all)
+    }
+
+    package func run(in context: OperationContext) async throws -> BulkView {
+        guard let verb = BulkAction.Verb(rawValue: verb) else {
+            throw Problem(.unprocessableContent, "'verb' must be replay, cancel or drop")
+        }
+        // A misspelt condition must not widen the action.
+        guard filter.allSatisfy({ JobFilter.fieldNames.contains($0.key) && !$0.value.isEmpty }) else {
+            let names = JobFilter.fieldNames.joined(separator: ", ")
+            throw Problem(.unprocessableContent, "a filter can have only \(names), and none of them can be empty")
+        }
+        if all == true, verb != .cancel { throw Problem(.unprocessableContent, "'all' is only for cancel; remove it") }
+        let id = try await context.store.addBulkAction(
+            verb, on: try context.filter(filter), by: context.bulkActor, includesCleanup: all ?? false)
+        return try await context.bulkAction(id)
+    }
+}
+
+package struct ShowBulkAction: FleetOperation {
+    package static let endpoint = Endpoint(.get, "/v1/bulk-actions/{id}", needs: .scoped("view", "operate"))
+    let id: String
+
+    package init(_ id: String) { self.id = id }
+
+    package func run(in context: OperationContext) async throws -> BulkView { try await context.bulkAction(id) }
+}
+
+package struct ListBulkActions: FleetOperation {
+    package struct Answer: Codable, Sendable { package let actions: [BulkView] }
+
+    package static let endpoint = Endpoint(.get, "/v1/bulk-actions", needs: .scoped("view", "operate"))
+    private static let endedMax = 30
+
+    package init() {}
+
+    package func run(in context: OperationContext) async throws -> Answer {
+        Answer(actions: try await context.store.bulkActions(ended: Self.endedMax).map { BulkView($0, in: context) })
+    }
+}
+
+/// Hands a counted action to the leading dispatcher. A repeat changes nothing.
+package struct StartBulkAction: FleetOperation {
+    package static let endpoint = Endpoint(
+        .post, "/v1/bulk-actions/{id}/start", needs: .grant(.operate), members: ["limit", "past_failures", "reason"])
+    let id: String
+    let limit: Int?
+    let pastFailures: Bool?
+    let reason: String?
+
+    enum CodingKeys: String, CodingKey {
+        case id, limit, reason
+        case pastFailures = "past_failures"
+    }
+
+    package init(_ id: String, limit: Int? = nil, pastFailures: Bool = false, reason: String? = nil) {
+        (self.id, self.limit, self.pastFailures, self.reason) = (id, limit, pastFailures, reason)
+    }
+
+    package var change: Change? { Change("start bulk action", on: id) }
+
+    package func check(in context: OperationContext) async throws {
+        guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
+        try checkReason(reason)
+        let action = try await context.bulkAction(id)
+        guard pastFailures != true || action.verb == .replay, reason == nil || action.verb == .cancel else {
+            throw Problem(.unprocessableContent, "only a replay can go past failures, and only a cancel has a reason")
+        }
+        // The types are known only at the end of the count.
+        if action.state == .counting { throw Problem(.conflict, "the jobs are still being counted; try again soon") }
+        if action.jobs == 0 { throw Problem(.conflict, "the action has no jobs; change its filter") }
+        if action.verb == .cancel { for type in action.types { try context.require(Grant("cancel", type)) } }
+        if action.verb == .replay {
+            try context.settings.features.require(subsystems: action.types.map { String($0.prefix { $0 != "." }) })
+        }
+    }
+
+    package func run(in context: OperationContext) async throws -> BulkView {
+        let isStarted = try await context.store.startBulkAction(
+            id, by: context.bulkActor, atMost: limit, continues: pastFailures ?? false, reason: reason)
+        let action = try await context.bulkAction(id)
+        if isStarted { return action }
+        if action.state != .ready { throw Problem.wrongState("the bulk action \(id) has already been started") }
+        throw Problem(
+            .conflict,
+            "the count is over an hour old, or \(BulkAction.runningMax) bulk actions are running; count again, or stop one"
+        )
+    }
+
+    package func outcome(of action: BulkView) -> String? {
+        "Started to \(action.verb.rawValue) \(Format.jobs(action.jobs))\(action.pastFailures ? ", past failures" : "")."
+    }
+}
+
+/// Lets a replay that has stopped at a failure go on, also past further failures.
+package struct ContinueBulkAction: FleetOperation {
+    package static let endpoint = Endpoint(.post, "/v1/bulk-actions/{id}/continue", needs: .grant(.operate))
+    let id: String
+
+    package init(_ id: String) { self.id = id }
+
+    package var change: Change? { Change("continue bulk action", on: id) }
+
+    package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
+
+    package func run(in context: OperationContext) async throws -> BulkView {
+        let isStarted = try await context.store.startBulkAction(
+            id, from: .failed, by: context.bulkActor, continues: true)
+        let action = try await context.bulkAction(id)
+        if isStarted { return action }
+        guard action.state == .failed else {
+            throw Problem.wrongState("the bulk action \(id) is \(action.state), and only a failed replay can continue")
+        }
+        throw Problem(.conflict, "\(BulkAction.runningMax) bulk actions are running; wait for one, or stop it")
+    }
+
+    package func outcome(of _: BulkView) -> String? { "The replay continues past failures." }
+}
+
+package struct StopBulkAction: FleetOperation {
+    package static let endpoint = Endpoint(.post, "/v1/bulk-actions/{id}/stop", needs: .grant(.operate))
+    let id: String
+
+    package init(_ id: String) { self.id = id }
+
+    package var change: Change? { Change("stop bulk action", on: id) }
+
+    package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
+
+    package func run(in context: OperationContext) async throws -> BulkView {
+        guard try await context.store.stopBulkAction(id) else {
+            throw Problem.wrongState("the bulk action \(id) has ended, or was never started")
+        }
+        return try await context.bulkAction(id)
+    }
+
+    package func outcome(of action: BulkView) -> String? { "Stopped. \(action.progress)" }
+}

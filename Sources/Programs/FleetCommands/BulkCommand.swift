@@ -1,0 +1,176 @@
+import ArgumentParser
+import FleetConfiguration
+import FleetHost
+import FleetModel
+import FleetStore
+
+/// `gaia bulk`
+struct BulkCommand: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "bulk", abstract: "Replay, cancel or drop all jobs that match a filter.",
+        discussion: """
+            'gaia bulk add' counts the jobs and changes nothing. 'gaia bulk start' lets the dispatcher act on exactly those. \
+            Exit status 66 if there is no such action or no job to act on, 65 if its state does not allow the command.
+            """,
+        subcommands: [Add.self, Start.self, List.self, Show.self, Continue.self, Stop.self])
+
+    /// The options of the commands that name one action.
+    struct Target: ParsableArguments {
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "The action's id.")
+        var id: String
+        @Flag(name: .long, help: "Wait for its end. Exit status 1 if it was stopped, or a job failed again.")
+        var wait = false
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func perform<Request: FleetOperation>(_ request: Request) async throws where Request.Answer == BulkView {
+            try await report {
+                let loaded = try settings.load()
+                var action = try await loaded.perform(request)
+                if wait { action = try await loaded.follow(action, while: .running) }
+                try BulkCommand.print(action, asJSON: json)
+                if wait { try action.requireSuccess() }
+            }
+        }
+    }
+
+    private static func print(_ action: BulkView, asJSON: Bool) throws {
+        if asJSON { return Terminal.print(try Terminal.json(action)) }
+        var lines = action.findings
+        switch action.state {
+        case .counting: break
+        case .ready: lines += [action.effect] + (action.jobs > 0 ? ["To do it: gaia bulk start \(action.id)"] : [])
+        default: lines.append(action.progress)
+        }
+        if let job = action.waitsFor { lines.append("Wave \(action.waves) waits for \(job).") }
+        if let job = action.failedJob { lines.append("The latest failure is \(job).") }
+        if action.state == .failed { lines.append("To go on past failures: gaia bulk continue \(action.id)") }
+        Terminal.print("\(action.id)  \(action.title): \(action.state.rawValue)")
+        for line in lines { Terminal.print("  \(line)") }
+    }
+
+    /// `gaia bulk add`
+    struct Add: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Count the jobs for a new action.",
+            discussion: "replay and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Argument(help: "replay, cancel or drop.")
+        var verb: String
+        @OptionGroup var filter: JobFilterOptions
+        @Flag(name: .long, help: "Cancel clean-up jobs too.")
+        var all = false
+        @Flag(name: .long, help: "Start it at once, without options.")
+        var yes = false
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let loaded = try settings.load()
+                var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
+                if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
+                try BulkCommand.print(action, asJSON: json)
+                if action.jobs == 0 { throw ProcessFailure(.notFound, "there is no job to \(verb); change the filter") }
+            }
+        }
+    }
+
+    /// `gaia bulk start`
+    struct Start: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Start an action within an hour of its count.")
+
+        @OptionGroup var target: Target
+        @Option(name: .long, help: "Act on at most this many jobs.")
+        var limit: Int?
+        @Flag(name: .long, help: "Go on with a replay if jobs fail again.")
+        var pastFailures = false
+        @Option(name: .long, help: "The reason of a cancellation; it is part of each job's result.")
+        var reason: String?
+
+        func run() async throws {
+            try await target.perform(StartBulkAction(target.id, limit: limit, pastFailures: pastFailures, reason: reason))
+        }
+    }
+
+    /// `gaia bulk list`
+    struct List: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "List the actions that run or have failed, and the latest others.")
+
+        @OptionGroup var settings: SettingsOptions
+        @Flag(name: .long, help: "Print JSON.")
+        var json = false
+
+        func run() async throws {
+            try await report {
+                let actions = try await settings.load().perform(ListBulkActions()).actions
+                if json { return Terminal.print(try Terminal.json(actions)) }
+                if actions.isEmpty { return Terminal.print("no bulk actions") }
+                let rows = actions.map { [$0.id, $0.state.rawValue, $0.progress, $0.actor, $0.createdAt, $0.filter] }
+                Terminal.print(Terminal.table(["id", "state", "progress", "by", "counted", "filter"], rows))
+            }
+        }
+    }
+
+    /// `gaia bulk show`
+    struct Show: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Show the count and the progress of an action.")
+        @OptionGroup var target: Target
+
+        func run() async throws { try await target.perform(ShowBulkAction(target.id)) }
+    }
+
+    /// `gaia bulk continue`
+    struct Continue: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Go on with a replay that has stopped at a failure, also past further failures.")
+        @OptionGroup var target: Target
+
+        func run() async throws { try await target.perform(ContinueBulkAction(target.id)) }
+    }
+
+    /// `gaia bulk stop`
+    struct Stop: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Stop an action for good. Jobs that it has replayed still run.")
+        @OptionGroup var target: Target
+
+        func run() async throws { try await target.perform(StopBulkAction(target.id)) }
+    }
+}
+
+extension FleetConfiguration {
+    func count(_ request: CountBulkAction) async throws -> BulkView {
+        let action = try await follow(perform(request), while: .counting, patience: .seconds(60))
+        guard action.state == .counting else { return action }
+        throw ProcessFailure(.unavailable, "no dispatcher goes on with the count; check gaia status")
+    }
+
+    /// Returns when the action has left the state, or has not got further for `patience`.
+    func follow(_ action: BulkView, while state: BulkAction.State, patience: Duration? = nil) async throws -> BulkView {
+        var (action, since) = (action, ContinuousClock.now)
+        defer { Progress.shared.clear() }
+        while action.state == state, patience.map({ ContinuousClock.now < since + $0 }) ?? true {
+            Progress.shared.show("\(state == .counting ? action.title : action.progress)")
+            try await Task.sleep(for: .milliseconds(500))
+            let next = try await perform(ShowBulkAction(action.id))
+            if next.changedAt != action.changedAt { since = .now }
+            action = next
+        }
+        return action
+    }
+}
+
+extension BulkView {
+    func requireSuccess() throws {
+        if let failedJob {
+            let rest = state == .failed ? ", so the rest was not replayed" : ""
+            throw ProcessFailure(.workFailed, "\(failedJob) failed again\(rest); see: gaia bulk show \(id)")
+        }
+        guard state != .done else { return }
+        throw ProcessFailure(.workFailed, "the bulk action is \(state.rawValue); see: gaia bulk show \(id)")
+    }
+}

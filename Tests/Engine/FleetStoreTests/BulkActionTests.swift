@@ -1,0 +1,187 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+@Suite("Bulk actions", .timeLimit(.minutes(30)))
+struct BulkActionTests {
+    @Test("A replay runs in waves, under the current leader only, and without jobs that failed after its count")
+    func waves() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(36, to: "acme")
+            try await ledger.end("key !~ '^acme-3[456]'", as: "discarded")
+            let id = try await ledger.start(.replay, JobFilter(subject: "acme"))
+            #expect(try await ledger.store.bulkAction(id)?.leftAlone == ["scheduled": 3])
+            #expect(try await !ledger.store.startBulkAction(id, by: "bo"))
+            try await ledger.end("key ~ '^acme-3[456]'", as: "discarded")
+            for size in [1, 5, 25, 2, 0] {
+                let term = try await ledger.store.beginTerm(name: "d")
+                try await ledger.store.advanceBulkActions(term: term - 1)
+                #expect(try await ledger.keys("queued").isEmpty)
+                for _ in 1...3 { try await ledger.store.advanceBulkActions(term: term) }
+                #expect(try await ledger.keys("queued").count == size)
+                try await ledger.end("state = 'queued'", as: "succeeded")
+            }
+            #expect(try await ledger.progress(id) == "done 33+0/33")
+            #expect(try await ledger.keys("discarded") == ["acme-34", "acme-35", "acme-36"])
+            #expect(try await ledger.lines("select key from gaia.bulk_job").isEmpty)
+        }
+    }
+
+    @Test("A replay stops at a failure, can continue past failures, and replays no job twice")
+    func failures() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(8, to: "acme")
+            try await ledger.end("true", as: "discarded")
+            let id = try await ledger.start(.replay, JobFilter())
+            // It was counted before the first one has run.
+            let other = try await ledger.count(.replay, JobFilter())
+            func fail() async throws {
+                try await ledger.lead()
+                try await ledger.end("state = 'queued'", as: "discarded")
+                try await ledger.lead()
+            }
+            for _ in 1...2 { try await fail() }
+            #expect(try await ledger.progress(id) == "failed 1+0/8")
+            #expect(try await !ledger.store.startBulkAction(id, by: "ada"))
+            #expect(try await ledger.store.startBulkAction(id, from: .failed, by: "ada", continues: true))
+            for _ in 1...2 { try await fail() }
+            #expect(try await ledger.progress(id) == "done 8+0/8")
+            #expect(try await ledger.store.bulkAction(id)?.failures == 8)
+
+            #expect(try await ledger.store.startBulkAction(other, by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(other) == "done 0+8/8")
+        }
+    }
+
+    @Test("A wave does not wait for a job that sleeps for a day, and a stopped action changes no more jobs")
+    func sleepAndStop() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for number in 1...7 { try await ledger.store.playAttempt("k\(number)", [:], then: .broken) }
+            let id = try await ledger.start(.replay, JobFilter())
+            try await ledger.lead()
+            #expect(try await ledger.keys("queued") == ["k1"])
+            try await ledger.store.playAttempt("k1", ["cool-off": .sleep(.seconds(86_400))], then: .suspend)
+            try await ledger.lead()
+            #expect(try await ledger.store.stopBulkAction(id))
+            try await ledger.end("state = 'queued'", as: "succeeded")
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "stopped 6+0/7")
+            #expect(try await ledger.keys("discarded") == ["k7"])
+        }
+    }
+
+    @Test("A cancel takes a group from its end, and leaves the group alone while a later job is locked")
+    func groups() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.seedBacklog("b", "c", "a", group: "order")
+            try await ledger.store.seedBacklog("single")
+            let id = try await ledger.start(.cancel, JobFilter())
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select from gaia.job where key = 'c' for no key update")
+                try await ledger.lead()
+                #expect(try await ledger.keys("cancelled") == ["a", "single"])
+                try await application.script("rollback")
+            }
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "done 4+0/4")
+        }
+    }
+
+    @Test("A cancel spares clean-up jobs, and a job whose transaction commits after the count")
+    func cancel() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(700, to: "acme")
+            try await ledger.end("key = 'acme-1'", as: "indeterminate")
+            try await ledger.pool.script("update gaia.job set is_cleanup = true where key = 'acme-2'")
+            let id = try await ledger.pool.withConnection { application in
+                try await application.script(
+                    "begin; select gaia.enqueue_known('test.do.v1', '{}', 'late', subject => 'acme')")
+                let id = try await ledger.count(.cancel, JobFilter(subject: "acme"))
+                try await application.script("commit")
+                return id
+            }
+            #expect(try await ledger.store.bulkAction(id)?.leftAlone == ["indeterminate": 1, "clean-up": 1])
+            try await ledger.end("key = 'acme-3'", as: "succeeded")
+            #expect(try await ledger.store.startBulkAction(id, by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "done 697+1/698")
+            #expect(try await ledger.keys("scheduled") == ["acme-2", "late"])
+        }
+    }
+
+    @Test("The leader finishes a count, old counts expire, and an erasure removes the filter")
+    func upkeep() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await ledger.add(3, to: "mina")
+            try await ledger.end("true", as: "discarded")
+            var ids: [String] = []
+            for _ in 1...6 {
+                ids.append(try await store.addBulkAction(.drop, on: JobFilter(subject: "mina"), by: "ada", within: .zero))
+            }
+            #expect(try await store.bulkAction(ids[0]) == nil)
+            #expect(try await !store.startBulkAction(ids[1], by: "ada"))
+            try await ledger.lead()
+            #expect(try await store.startBulkAction(ids[1], by: "ada", atMost: 2))
+            try await ledger.pool.script("update gaia.bulk_action set changed_at = now() - interval '2 hours'")
+            #expect(try await !store.startBulkAction(ids[2], by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(ids[1]) == "done 2+0/2")
+            #expect(try await ledger.lines("select id from gaia.bulk_action") == [ids[1]])
+            #expect(try await ledger.lines("select key from gaia.discarded_job").count == 1)
+
+            _ = try await store.beginErasure(of: "mina", patience: .zero)
+            _ = try await store.eraseJobs(of: "mina", patience: .zero)
+            _ = try await ledger.count(.cancel, JobFilter(subject: "mina"))
+            #expect(try await ledger.lines("select id from gaia.bulk_action a where a::text ~ 'mina'").isEmpty)
+        }
+    }
+}
+
+extension Ledger {
+    fileprivate func add(_ count: Int, to subject: String) async throws {
+        try await pool.script(
+            """
+            select gaia.enqueue_known('test.do.v1', '{}', '\(subject)-' || n, subject => '\(subject)') from generate_series(1, \(count)) n
+            """)
+    }
+
+    fileprivate func end(_ condition: String, as state: String) async throws {
+        try await pool.script(
+            """
+            update gaia.job
+            set state = '\(state)', finished_at = now(), not_before = null, payload_hash = sha256('{}'),
+                errors = '[{"kind": "permanent", "code": "broken", "message": "broken"}]'
+            where \(condition)
+            """)
+    }
+
+    fileprivate func count(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
+        try await store.addBulkAction(verb, on: filter, by: "ada", within: testTimeout)
+    }
+
+    fileprivate func start(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
+        let id = try await count(verb, filter)
+        #expect(try await store.startBulkAction(id, by: "ada"))
+        return id
+    }
+
+    /// Lets a new leader do all that it can.
+    fileprivate func lead() async throws {
+        let term = try await store.beginTerm(name: "d")
+        while try await store.advanceBulkActions(term: term).hasMore {}
+    }
+
+    fileprivate func keys(_ state: String) async throws -> [String] {
+        try await lines("select key from gaia.job where state = '\(state)' order by key")
+    }
+
+    /// The state, and the changed and the skipped jobs of all.
+    fileprivate func progress(_ id: String) async throws -> String {
+        let action = try #require(try await store.bulkAction(id))
+        return "\(action.state) \(action.changed)+\(action.skipped)/\(action.jobs)"
+    }
+}
