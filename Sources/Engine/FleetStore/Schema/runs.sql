@@ -182,6 +182,11 @@ begin
           and (state <> 'met' or always and progress <> 'done' or (
             select d.on_failure or u.finished_at is null from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key));
         continue when not found;
+        -- A job that has ended wakes nobody again.
+        perform gaia.wake_dependencies(one.subsystem, one.key, array_agg(upstream_subsystem), array_agg(upstream_key))
+        from gaia.dependency d
+        where subsystem = one.subsystem and key = one.key and state = 'waiting' and (
+            select u.finished_at is not null from gaia.job u where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key);
         delete from gaia.scheduled_job where subsystem = one.subsystem and key = one.key;
         waiting := waiting || one.row_id;
     end loop;
