@@ -101,7 +101,7 @@ struct DashboardTests {
                 try await visitor.open("/job?id=test/k", showing: "Payload of 'vote'")
                 #expect(try await visitor.value("$('[aria-label=Signals] label').childNodes.length") == "2")
                 for (number, payload) in [(1, "1.10"), (2, "[2]")] {
-                    try await visitor.wait("$('[name=key]')?.value.startsWith('page-\(number)-')")
+                    try await visitor.wait("$('main [name=key]')?.value.startsWith('page-\(number)-')")
                     try await visitor.fill("json", payload)
                     try await visitor.act("Send signal", "The signal 'vote' was sent")
                 }

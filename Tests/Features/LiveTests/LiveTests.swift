@@ -173,7 +173,8 @@ struct LiveTests {
                 }
             }
             try #require(try await example.awaitOutput(containing: "user.ada 3", within: testTimeout))
-            #expect(example.capturedOutput.split(separator: "\n").count { $0.hasPrefix("user.ada") } == 3)
+            // Its notes on standard error can land in the middle of a line.
+            #expect(example.standardOutput.split(separator: "\n") == ["user.ada 1", "user.ada 2", "user.ada 3"])
         }
     }
 
