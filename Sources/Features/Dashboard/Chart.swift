@@ -30,6 +30,9 @@ struct Chart {
     /// A text at a place from 0 (left) to 1 (right).
     typealias Label = (place: Double, text: String)
 
+    /// How many of the last marks the tooltips name.
+    private static let namedMarksMax = 10
+
     let title: String
     /// What it shows, in a sentence, for those who cannot see it.
     let summary: String
@@ -52,8 +55,8 @@ struct Chart {
             <figure class='chart'><figcaption><b>\(title)</b>\(legend)</figcaption>\
             <svg role='img' aria-label='\(title). \(summary)'>\(for: grid, { $0 })\
             <g class='axis'>\(for: axis, { "<text x='\(Self.percent($0.place))' y='100%' dy='17'>\($0.text)</text>" })</g>\
-            <svg viewBox='0 0 \(String(10 * columns.count)) 1000' preserveAspectRatio='none'>\(shapes(top))\(tooltips)</svg>\
-            \(markers)</svg></figure>
+            <svg viewBox='0 0 \(String(10 * columns.count)) 1000' preserveAspectRatio='none'>\(shapes(top))\(markLines)\(tooltips)</svg>\
+            \(markName)</svg></figure>
             """
     }
 
@@ -92,29 +95,31 @@ struct Chart {
         return "\(for: paths, { $0 })"
     }
 
+    /// The style sheet gives the areas their size, which keeps the page small.
     private var tooltips: HTML {
         let areas: [HTML] = columns.indices.map { index in
-            let lines = series.compactMap { series in
-                series.values[index].flatMap { $0 > 0 ? "\n\(series.name): \(format($0))" : nil }
+            var lines = series.compactMap { series -> String? in
+                guard let value = series.values[index], value > 0 else { return nil }
+                return "\n\(series.style == .previous ? "Before" : series.name): \(format(value))"
             }
+            lines += marks.suffix(Self.namedMarksMax).filter { x(of: $0) / 10 == index }.map { "\n" + $0.text }
             if lines.isEmpty { return "" }
-            return
-                "<rect x='\(String(10 * index))' width='10' height='1000'><title>\(columns[index] + lines.joined())</title></rect>"
+            return "<rect x='\(String(10 * index))'><title>\(columns[index] + lines.joined())</title></rect>"
         }
         return "<g>\(for: areas, { $0 })</g>"
     }
 
-    /// Only the last one has a visible name, since names can overlap.
-    private var markers: HTML {
-        let lines: [HTML] = marks.map {
-            let x = Self.percent($0.place)
-            return "<line x1='\(x)' x2='\(x)' y1='-4' y2='100%'><title>\($0.text)</title></line>"
-        }
-        let name: HTML? = marks.last.map {
-            let anchor = $0.place > 0.75 ? "end" : $0.place < 0.25 ? "start" : "middle"
-            return "<text x='\(Self.percent($0.place))' y='-8' class='\(anchor)'>\($0.text)</text>"
-        }
-        return "<g class='marks'>\(for: lines, { $0 })\(name ?? "")</g>"
+    private func x(of mark: Label) -> Int { Int(mark.place * Double(10 * columns.count)) }
+
+    private var markLines: HTML {
+        "<path class='marks' d='\(marks.map { "M\(x(of: $0)) -30V1000" }.joined())'/>"
+    }
+
+    /// Only the last mark has a visible name, since names can overlap.
+    private var markName: HTML {
+        guard let mark = marks.last else { return "" }
+        let anchor = mark.place > 0.6 ? "end" : mark.place < 0.4 ? "start" : "middle"
+        return "<text class='mark \(anchor)' x='\(Self.percent(mark.place))' y='-8'>\(mark.text)</text>"
     }
 
     private static func percent(_ place: Double) -> String { Format.tenths(100 * min(1, max(0, place))) + "%" }

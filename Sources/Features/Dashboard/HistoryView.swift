@@ -18,9 +18,9 @@ extension HistoryPeriod {
     fileprivate var axis: [Chart.Label] {
         let labels: [(seconds: Int, text: String)] =
             switch self {
-            case .hour: [60, 40, 20].map { ($0 * 60, "\($0) min ago") }
+            case .hour: [60, 30].map { ($0 * 60, "\($0) min ago") }
             case .day: [24, 16, 8].map { ($0 * 3_600, "\($0) h ago") }
-            case .week: [7, 5, 3].map { ($0 * 86_400, "\($0) d ago") }
+            case .week: [7, 4, 2].map { ($0 * 86_400, "\($0) d ago") }
             case .quarter: [90, 60, 30].map { ($0 * 86_400, "\($0) d ago") }
             }
         return labels.map { (1 - Double($0.seconds) / Double(seconds), $0.text) } + [(1, "now")]
@@ -143,7 +143,7 @@ struct HistoryView {
         _ title: String, _ summary: String, _ series: [Chart.Series], _ format: @escaping (Double) -> String
     ) -> Chart {
         let start = history.points[0].start.microsecondsSinceUnixEpoch
-        let marks: [Chart.Label] = history.releases.suffix(20).map {
+        let marks: [Chart.Label] = history.releases.map {
             (
                 Double($0.at.microsecondsSinceUnixEpoch - start) / 1e6 / Double(period.seconds),
                 "Release \(PrintableText.escaped(String($0.name.unicodeScalars.prefix(24))))"
@@ -238,7 +238,7 @@ struct HistoryView {
             let earlier = (history.previous + history.points[..<max(0, next - 1)]).suffix(period.steps)
             lines.append(
                 comparison(
-                    "Since release \(release.name, max: 100) (\(HTML.time(release.at.iso8601)))",
+                    "Since release \(release.name, max: 100)",
                     Self.sum(history.points[next...]).run, "before it", Self.sum(earlier).run))
         }
         let known = lines.compactMap { $0 }

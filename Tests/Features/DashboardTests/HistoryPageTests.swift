@@ -97,7 +97,7 @@ struct HistoryPageTests {
                 try await visitor.sees("The last 24 hours: 50 % slower", in: "#verdict")
                 try await visitor.sees("300 ms on average, and for 200 ms the day before", in: "#verdict")
                 try await visitor.sees("Since release <b>2.4", in: "#verdict")
-                try await visitor.sees("Release <b>2.4", in: ".marks")
+                try await visitor.sees("Release <b>2.4", in: ".mark")
                 #expect(try await visitor.value(figures("Outcomes")) == "100 0 0 0 0")
                 #expect(try await visitor.value(figures("Wait")).hasPrefix("40 ms"))
                 #expect(

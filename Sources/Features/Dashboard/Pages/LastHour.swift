@@ -10,12 +10,15 @@ struct LastHour: Sendable {
     let history: JobHistory
     /// Those with the most jobs that need an operator come first, then those with the most retries, then the busiest.
     let types: [HistoryTotals.OfType]
+    /// Only jobs that are still discarded count here.
+    let causes: [DiscardedGroup]
 
     init(reading store: FleetStore) async throws {
         func rank(_ type: HistoryTotals.OfType) -> (Int, Int, Int) {
             (type.outcomes.discarded + type.outcomes.indeterminate, type.outcomes.retried, type.outcomes.ended)
         }
         history = try await store.history(over: .hour)
+        causes = try await store.recentCauses(atMost: Self.rowsMax)
         types = try await store.historyTotals(over: .hour).types.sorted { rank($0) > rank($1) }
     }
 }
@@ -45,8 +48,25 @@ extension DashboardPages {
             """
         return """
             \(HTML.section("Last hour", aside: "<a href='/type'>Durations and longer periods</a>", content))\
-            <div class='columns'>\(types(of: hour))</div>
+            <div class='columns'>\(causes(of: hour))\(types(of: hour))</div>
             """
+    }
+
+    private func causes(of hour: LastHour) -> HTML {
+        let table = HTML.table(
+            ["Cause", "#Jobs", "#Last"], hour.causes, empty: "No job of the last hour is discarded now."
+        ) { cause in
+            let isHidden = settings.hides(cause.type)
+            return [
+                """
+                <a href='\(address("/failure", ["group": cause.name]))'>\(cause.code.isEmpty ? "no code" : cause.code, max: 100)</a> \
+                <span class='hint'>\(cause.type, max: 120)\(if: !isHidden && !cause.host.isEmpty, " · \(cause.host, max: 100)")</span>\
+                \(if: !isHidden, "<small>\(cause.message, max: 140)</small>")
+                """,
+                "\(cause.lastHour)", .time(cause.last),
+            ]
+        }
+        return .section("Causes in the last hour", aside: "<a href='/failures'>All failures</a>", table)
     }
 
     private func types(of hour: LastHour) -> HTML {
