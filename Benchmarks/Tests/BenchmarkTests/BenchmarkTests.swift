@@ -109,7 +109,7 @@ struct BenchmarkTests {
                 "the controller", "open requests of the killed instance",
             ]
         ),
-        ("page --jobs 200 --rounds 1", ["/jobs: size with assets"]),
+        ("page --jobs 200 --types 2 --rounds 1", ["/jobs: size with assets"]),
         (
             "memory --only search store --memories 400 --per-user 100 --searches 5 --stores 20",
             ["fused", "fused, one tag", "gaia web after the searches", "stores"]

@@ -10,17 +10,20 @@ struct PageBench: Benchmark {
     static let configuration = CommandConfiguration(
         commandName: "page", abstract: "Measure the pages of the dashboard on a large ledger.",
         discussion: """
-            Adds finished jobs, of which 2 % have failed. Chromium then \
+            Adds finished jobs, of which 20 % have a subject and a run, 1 % a log, and 2 % are discarded. Each type gets a history \
+            of twice 90 days, since pages compare a period with the one before. Chromium then \
             opens each page several times. It reports the size, the time of the server's answer, and the first contentful paint.
             """)
 
     @Option(help: "The number of jobs in the ledger.")
     var jobs = 10_000_000
+    @Option(help: "The number of types with a history.")
+    var types = 50
     @Option(help: "How often each page is opened.")
     var rounds = 5
     @OptionGroup var output: OutputOptions
 
-    func validate() throws { try checkCounts(jobs, rounds) }
+    func validate() throws { try checkCounts(jobs, types, rounds) }
 
     private struct Timing: Decodable { let status, bytes, answer, paint: Int }
 
@@ -49,16 +52,34 @@ struct PageBench: Benchmark {
     /// Fills the ledger, and returns the pages to open.
     private func fill(_ lab: Lab) async throws -> [String] {
         let store = lab.store
-        try await lab.fill(finished: jobs)
+        let named = max(1, jobs / 5)
+        try await store.fillWithSubjects(named)
+        try await store.fill(finished: jobs - named, after: named) { showProgress($0, of: jobs, "finished jobs") }
         try await store.discardFilled(max(1, jobs / 50))
+        showProgress("adding logs and the history")
+        try await store.fillLogs(max(1, jobs / 100))
+        try await store.fillHistory(types: ["gaia.noop.v1"] + (1..<types).map { "bench\($0 % 5).type\($0).v1" })
+        // As if a leader had added up the entries of the discarded jobs.
+        try await store.pool.script("truncate gaia.history_entry")
         let group = try await store.discardedGroups()[0].name
         let job = try await store.discardedJobs(.group(group), atMost: 1)[0].identity
-        return [
-            "/", "/jobs", "/jobs?key=abc", "/jobs?state=discarded", "/jobs?state=running",
-            "/jobs?key=a&subject=nobody",
-            "/job?id=\(job)", "/failures", "/failure?group=\(group)", "/messages", "/workers", "/types",
-            "/enqueue?type=api.request.v1", "/schedules", "/limits", "/locks", "/activity", "/services",
+        let searches = [
+            "key=abc", "state=discarded", "state=running", "key=a&subject=nobody", "subject=customer-",
+            "subject=customer-42", "subject=customer-42&exact=true", "subject=customer-4&state=discarded", "run=run-0",
+            "type=gaia.noop.v1&from=1h", "type=api", "state=cancelled&from=10d&until=2d", "cause=\(group)",
         ]
+        let histories = HistoryPeriod.allCases.flatMap {
+            ["/type?period=\($0.rawValue)", "/type?name=gaia.noop.v1&period=\($0.rawValue)"]
+        }
+        let others = [
+            // The key is md5('1'), the job with the longest log.
+            "/job?id=\(job)", "/job?id=gaia/c4ca4238a0b923820dcc509a6f75849b", "/runs", "/run?name=run-0", "/failures",
+            "/failures?type=gaia.noop.v1", "/failure?group=\(group)", "/messages", "/problems", "/backlog", "/workers",
+            "/types", "/enqueue?type=api.request.v1", "/schedules", "/limits", "/locks", "/activity", "/services",
+            "/routes", "/tokens", "/lessons",
+        ]
+        let lists: [String] = searches.map { "/jobs?\($0)" }
+        return [["/", "/jobs"], lists, histories, others].flatMap { $0 }
     }
 
     private func open(_ url: String, in tab: BrowserTab) async throws -> Timing {
@@ -79,5 +100,36 @@ struct PageBench: Benchmark {
             throw failure("\(url) did not answer with its page")
         }
         return timing
+    }
+}
+
+extension FleetStore {
+    /// Adds the first jobs like `fill`, but for 10,000 customers, and in runs of 100.
+    fileprivate func fillWithSubjects(_ count: Int) async throws {
+        for start in stride(from: 1, through: count, by: 100_000) {
+            showProgress(start - 1, of: count, "jobs with a subject")
+            try await pool.script(
+                """
+                insert into gaia.job (
+                    subsystem, key, type, state, attempt, attempts_max, token, payload, payload_hash, created_at, claimed_at,
+                    finished_at, output, subject, run)
+                select 'gaia', md5(n::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'), t, t, t, 'null',
+                    'customer-' || n % 10000, 'run-' || n / 100
+                from (
+                    select n, now() - random() * interval '14 days' as t
+                    from generate_series(\(start), \(min(start + 99_999, count))) n) s
+                """)
+        }
+    }
+
+    /// Gives the first job 1,000 log lines, and the next ones ten each.
+    fileprivate func fillLogs(_ count: Int) async throws {
+        try await pool.script(
+            """
+            insert into gaia.job_log (subsystem, key, number, token, line, at, attempt, level, text)
+            select 'gaia', md5(n::text), line, 1, line, now(), 1, 'info', 'checked item ' || line || ' of order ' || n
+            from generate_series(1, \(count)) n, generate_series(1, case n when 1 then 1000 else 10 end) line
+            """)
+        try await pool.script("vacuum analyze gaia.job_log")
     }
 }

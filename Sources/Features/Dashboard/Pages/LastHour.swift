@@ -10,15 +10,12 @@ struct LastHour: Sendable {
     let history: JobHistory
     /// Those with the most jobs that need an operator come first, then those with the most retries, then the busiest.
     let types: [HistoryTotals.OfType]
-    /// Only jobs that are still discarded count here.
-    let causes: [DiscardedGroup]
 
     init(reading store: FleetStore) async throws {
         func rank(_ type: HistoryTotals.OfType) -> (Int, Int, Int) {
             (type.outcomes.discarded + type.outcomes.indeterminate, type.outcomes.retried, type.outcomes.ended)
         }
         history = try await store.history(over: .hour)
-        causes = try await store.recentCauses(atMost: Self.rowsMax)
         types = try await store.historyTotals(over: .hour).types.sorted { rank($0) > rank($1) }
     }
 }
@@ -48,13 +45,15 @@ extension DashboardPages {
             """
         return """
             \(HTML.section("Last hour", aside: "<a href='/type'>Durations and longer periods</a>", content))\
-            <div class='columns'>\(causes(of: hour))\(types(of: hour))</div>
+            <div class='columns'>\(causes(state.snapshot.ledger.content?.failures.causes ?? []))\(types(of: hour))</div>
             """
     }
 
-    private func causes(of hour: LastHour) -> HTML {
+    /// Only jobs that are still discarded count here.
+    private func causes(_ causes: [DiscardedGroup]) -> HTML {
         let table = HTML.table(
-            ["Cause", "#Jobs", "#Last"], hour.causes, empty: "No job of the last hour is discarded now."
+            ["Cause", "#Jobs", "#Last"], Array(causes.prefix(LastHour.rowsMax)),
+            empty: "No job of the last hour is discarded now."
         ) { cause in
             let isHidden = settings.hides(cause.type)
             return [
