@@ -103,11 +103,11 @@ extension DashboardPages {
         return "\(table)\(if: offset > 0 || hasNext, pages)"
     }
 
-    private static func code(_ group: DiscardedGroup) -> HTML {
+    static func code(_ group: DiscardedGroup) -> HTML {
         "\(group.code.isEmpty ? "no code" : group.code, max: 100)"
     }
 
-    private func origin(_ group: DiscardedGroup) -> HTML {
+    func origin(_ group: DiscardedGroup) -> HTML {
         "\(group.type, max: 120)\(if: !group.host.isEmpty && !settings.hides(group.type), " · \(group.host, max: 100)")"
     }
 

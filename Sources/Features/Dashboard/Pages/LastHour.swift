@@ -58,8 +58,8 @@ extension DashboardPages {
             let isHidden = settings.hides(cause.type)
             return [
                 """
-                <a href='\(address("/failure", ["group": cause.name]))'>\(cause.code.isEmpty ? "no code" : cause.code, max: 100)</a> \
-                <span class='hint'>\(cause.type, max: 120)\(if: !isHidden && !cause.host.isEmpty, " · \(cause.host, max: 100)")</span>\
+                <a href='\(address("/failure", ["group": cause.name]))'>\(Self.code(cause))</a> \
+                <span class='hint'>\(origin(cause))</span>\
                 \(if: !isHidden, "<small>\(cause.message, max: 140)</small>")
                 """,
                 "\(cause.lastHour)", .time(cause.last),
