@@ -91,7 +91,7 @@ struct CauseTests {
     func indeterminate() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let owned = try await ledger.own("a", by: ledger.worker())
-            _ = try await ledger.complete("a", owned, .indeterminate(JobFailure(.unsafe, code: "unsure", message: "")))
+            _ = try await ledger.complete("a", owned, .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "")))
             #expect(try await ledger.store.overview().indeterminateJob == "test/a")
             try await ledger.pool.script("select gaia.resolve('test', 'a', 'retry')")
             #expect(try await ledger.store.overview().indeterminateJobs == 0)
