@@ -235,7 +235,7 @@ extension DeadCommand.Replay {
         guard let job = try JobCommand.only(failed, target) else {
             throw ProcessFailure(
                 .notFound,
-                "there is no failed job '\(target)'; to see all: gaia dead list. To replay messages, set GAIA_AMQP_URL and GAIA_DATABASE_URL"
+                "there is no discarded job '\(target)'; to see all: gaia dead list. To replay messages, set GAIA_AMQP_URL and GAIA_DATABASE_URL"
             )
         }
         _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch, from: from))

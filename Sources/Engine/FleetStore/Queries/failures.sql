@@ -1,4 +1,4 @@
--- Jobs that failed for good or were rejected, and their replay.
+-- Jobs that were discarded or rejected, and their replay.
 
 -- name: refuse
 -- No worker can run a message: its payload is invalid, or no worker has a handler for its type. If the message belongs to a

@@ -475,7 +475,7 @@ create table gaia.cron (
 );
 create index cron_due on gaia.cron (next_at) where not paused;
 
--- The jobs of a schedule that may not have ended. Failed jobs stay here, because an operator can run them again; retention removes
+-- The jobs of a schedule that may not have ended. Discarded jobs stay here, because an operator can run them again; retention removes
 -- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
 create table gaia.cron_job (
     name text not null,

@@ -260,7 +260,7 @@ package struct CancelJob: FleetOperation {
     }
 }
 
-/// Runs a failed job again. The answer is its record.
+/// Runs a discarded job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate),
@@ -287,7 +287,7 @@ package struct ReplayJob: FleetOperation {
         guard let record = try await context.job(subsystem, key).record else {
             throw Problem(
                 .notFound,
-                "the ledger has no job \(subsystem)/\(key); to see the failed jobs: gaia job list --state discarded")
+                "the ledger has no job \(subsystem)/\(key); to see the discarded jobs: gaia job list --state discarded")
         }
         try context.settings.features.require(subsystems: [subsystem])
         let changed = try await changedPayload(of: record, context)
@@ -334,7 +334,7 @@ package struct ReplayJob: FleetOperation {
     }
 }
 
-/// The failed jobs by cause, latest first.
+/// The discarded jobs by cause, the largest first.
 package struct ListFailures: FleetOperation {
     package struct Answer: Codable, Sendable {
         package let groups: [Group]
