@@ -7,7 +7,7 @@ import FleetWeb
 struct LessonPages: PageBuilder {
     private static let lessonsMax = 20
     /// The most tasks that are counted for each lesson in the list, and on its own page.
-    private static let countedMax = (list: 1_000, page: 10_000)
+    private static let countedMax = (list: 500, page: 5_000)
     /// One request cancels at most this many tasks.
     private static let cancelledMax = 500
 

@@ -32,8 +32,8 @@ extension JobExplainer {
     /// What a job that has ended means for its group. Empty if nothing.
     func blockedGroup(_ identity: JobIdentity, _ job: JobDiagnostics) -> String {
         guard let place = job.place, place.state == .blocked else { return "" }
-        return ". It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it. "
-            + "To go on without it: gaia backlog skip \(identity)"
+        return "\(command(".")) It blocks \(group(place)), with \(Self.jobs(place.behind)) behind it."
+            + command(" To go on without it: gaia backlog skip \(identity)")
     }
 
     private func group(_ place: BacklogPlace) -> String { "its group '\(shown(place.group ?? ""))'" }
@@ -47,7 +47,7 @@ extension JobExplainer {
         let closed = pause.map { " The limit is closed for another \(Format.span($0 / .seconds(1)))." } ?? ""
         return (
             "limited",
-            "It waits for the limit \(shown(name)), without a slot.\(closed) To see the limits: gaia limit list"
+            "It waits for the limit \(shown(name)), without a slot.\(closed)\(command(" To see the limits: gaia limit list"))"
         )
     }
 
@@ -73,7 +73,7 @@ extension JobExplainer {
                 : ("was discarded", "To run it again: gaia dead replay \(first)")
             return (
                 "group-blocked",
-                "\(position), which \(what) and blocks the group. \(remedy). To go on without it: gaia backlog skip \(first)"
+                "\(position), which \(what) and blocks the group.\(command(" \(remedy). To go on without it: gaia backlog skip \(first)"))"
             )
         }
         return ("behind", "\(position), which \(try await doing(job, first)).")
@@ -82,13 +82,15 @@ extension JobExplainer {
     private func doing(_ job: JobDiagnostics, _ identity: JobIdentity) async throws -> String {
         if job.state.isFinal { return "has just ended" }
         if job.state == .running, let owner = job.owner, owner.isOwner { return "is running on \(owner.name)" }
-        if let wait = job.stepWait { return "waits in a step (\(wait)); see gaia job explain \(identity)" }
+        if let wait = job.stepWait {
+            return "waits in a step (\(wait))\(command("; see gaia job explain \(identity)"))"
+        }
         if job.pause != nil { return "is paused" }
         if job.wait ?? .zero > .zero, let time = job.notBefore {
             return job.state == .retrying ? "retries at \(time)" : "runs at \(time)"
         }
         if let limit = job.place?.limit { return "waits for the limit \(shown(limit))" }
-        return "waits too; see gaia job explain \(identity)"
+        return "waits too\(command("; see gaia job explain \(identity)"))"
     }
 
     private func ready(_ identity: JobIdentity, _ job: JobDiagnostics, _ place: BacklogPlace) async throws -> Verdict {

@@ -33,6 +33,8 @@ package struct JobExplainer: Sendable {
     let store: FleetStore
     private let parts: StatusParts
     private let hidesMessages: Bool
+    /// False for pages, which have links and buttons instead.
+    package var namesCommands = true
     private let queueStatus: @Sendable (String) async throws -> BrokerSnapshot.Queue?
 
     /// - Parameters:
@@ -71,20 +73,21 @@ package struct JobExplainer: Sendable {
         case .discarded where job.claimedAt == nil:
             return (
                 "discarded",
-                "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again: "
-                    + "gaia dead replay \(record.identity)"
+                "No worker could run it: \(lastError(record)). Enqueue a corrected job with the same key, or run this one again"
+                    + (namesCommands ? ": gaia dead replay \(record.identity)" : ".")
             )
         case .discarded where record.summary.stepCount > 0:
             return (
                 "discarded",
-                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). To go on after its "
-                    + "recorded steps: gaia job replay \(record.identity). To repeat some of them, add --from STEP"
+                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
+                    + command(" To go on after its recorded steps: gaia job replay \(record.identity).")
+                    + command(" To repeat some of them, add --from STEP")
             )
         case .discarded:
             return (
                 "discarded",
-                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record)). "
-                    + "To run it again: gaia dead replay \(record.identity)"
+                "It was discarded after \(job.attempt) of \(job.attemptsMax) attempts: \(lastError(record))."
+                    + command(" To run it again: gaia dead replay \(record.identity)")
             )
         case .cancelled: return ("cancelled", "It was cancelled: \(lastError(record)).")
         case .indeterminate:
@@ -92,7 +95,7 @@ package struct JobExplainer: Sendable {
             return (
                 "indeterminate",
                 "Its worker died while it ran, and it is not safe to retry: \(lastError(record)). "
-                    + "Find out whether it took effect, then: gaia job resolve \(record.identity)"
+                    + "Find out whether it took effect\(command(", then: gaia job resolve \(record.identity)"))"
             )
         case _ where try await store.overview().isStandby:
             return (
@@ -111,6 +114,9 @@ package struct JobExplainer: Sendable {
         case .scheduled, .retrying, .queued: return try await waiting(record, job)
         }
     }
+
+    /// The part of a sentence that gives a command.
+    func command(_ text: String) -> String { namesCommands ? text : "" }
 
     func shown(_ text: String) -> String { hidesMessages ? "(hidden)" : text }
 
@@ -159,7 +165,7 @@ package struct JobExplainer: Sendable {
             let scope = pause.scope == Pauses.fleet ? "all" : pause.scope
             return (
                 "paused",
-                "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason). To resume: gaia resume \(scope)"
+                "\(Pauses.text(pause.scope)) has been paused since \(pause.since)\(reason).\(command(" To resume: gaia resume \(scope)"))"
             )
         }
         if let place = job.place, let verdict = try await backlog(record.identity, job, place) { return verdict }
@@ -222,7 +228,7 @@ package struct JobExplainer: Sendable {
         if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: true) {
             let reason =
                 try await store.related(to: next, upstream: true).groups.first.flatMap(blockage)
-                ?? "\(cause) cannot go on without an operator. See: gaia job explain \(cause)."
+                ?? "\(cause) cannot go on without an operator.\(command(" See: gaia job explain \(cause)."))"
             return ("blocked", "It is blocked\(next == job ? "" : " behind \(next)"), because \(reason)\(orphan)")
         }
         let open = groups.filter { group in
@@ -234,14 +240,14 @@ package struct JobExplainer: Sendable {
             if let (cause, next) = try await store.holdingUpstream(of: job, isBlocking: false), next != job {
                 return (
                     "waiting-for-jobs",
-                    "It runs last, and \(cause) can still run before it. See: gaia job explain \(cause).\(orphan)"
+                    "It runs last, and \(cause) can still run before it.\(command(" See: gaia job explain \(cause)."))\(orphan)"
                 )
             }
             return ("due", "The jobs that it waited for have ended; the dispatcher will release it.\(orphan)")
         }
         let state =
             first.state == "absent"
-            ? "not in the ledger: it may be in a queue (see: gaia job explain \(example)). "
+            ? "not in the ledger: it may be in a queue\(command(" (see: gaia job explain \(example))")). "
                 + "If it does not arrive within a week\(example.key.hasPrefix("cron/") ? " of its tick" : ""), "
                 + (first.always ? "this job no longer waits for it" : "this job is cancelled")
             : first.state
@@ -255,21 +261,26 @@ package struct JobExplainer: Sendable {
     private func blockage(_ group: RelatedJobs) -> String? {
         guard !group.always, let example = group.examples.first else { return nil }
         let jobs = "\(example)\(group.count > 1 ? " (and \(Format.count(group.count - 1)) more)" : "")"
-        let drop = "To cancel the jobs that need it: gaia dead drop \(example)."
+        let drop = command(" To cancel the jobs that need it: gaia dead drop \(example).")
         return switch group.state {
-        case "discarded": "\(jobs) failed. To go on: gaia dead replay \(example). \(drop)"
+        case "discarded": "\(jobs) failed.\(command(" To go on: gaia dead replay \(example)."))\(drop)"
         case "dead-lettered":
-            "\(jobs) was dead-lettered. To see why: gaia dead show \(example). "
-                + "To go on, replay it or send a corrected job with the same key. \(drop)"
+            "\(jobs) was dead-lettered.\(command(" To see why: gaia dead show \(example).")) "
+                + "To go on, replay it or send a corrected job with the same key.\(drop)"
         case "indeterminate":
-            "\(jobs) is indeterminate. Find out whether that took effect, then: gaia job resolve \(example)."
+            "\(jobs) is indeterminate. Find out whether that took effect\(command(", then: gaia job resolve \(example)"))."
         default: nil
         }
     }
 
     func verdictOfFeature(_ identity: JobIdentity, _ job: JobDiagnostics) async throws -> Verdict? {
         for part in parts.all where !hidesMessages {
-            if let verdict = try await part.explain(identity, job, store) { return verdict }
+            guard let verdict = try await part.explain(identity, job, store) else { continue }
+            // A feature gives its command in the last sentence.
+            guard !namesCommands, let last = verdict.sentence.ranges(of: " To ").last?.lowerBound,
+                verdict.sentence[last...].contains(": gaia ")
+            else { return verdict }
+            return (verdict.cause, String(verdict.sentence[..<last]))
         }
         return nil
     }

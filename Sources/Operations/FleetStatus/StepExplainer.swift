@@ -9,7 +9,9 @@ extension JobExplainer {
         guard let cause = job.stepWait, !awaited.isEmpty else { return nil }
         var sentences: [String] = []
         for step in awaited.prefix(3) { sentences.append(try await sentence(about: step, of: record)) }
-        if awaited.count > 3 { sentences.append("To see its other waits: gaia job steps \(record.identity)") }
+        if awaited.count > 3, namesCommands {
+            sentences.append("To see its other waits: gaia job steps \(record.identity)")
+        }
         if let pause = job.pause { sentences.append("\(Pauses.text(pause.scope)) is paused, so it cannot go on yet") }
         if try await store.leader()?.leads != true {
             sentences.append("There is no leader to wake it: start gaia dispatcher")
@@ -24,10 +26,11 @@ extension JobExplainer {
                 return "The signal '\(name)' has arrived, and the leader wakes the job"
             }
             return
-                "It waits for the signal '\(name)'\(until); send it with: gaia job signal \(record.identity) \(Self.word(name)) --payload JSON"
+                "It waits for the signal '\(name)'\(until)\(command("; send it with: gaia job signal \(record.identity) \(Self.word(name)) --payload JSON"))"
         }
         guard let child = step.child else {
-            return "It sleeps in '\(step.name)'\(until); to end the sleep: gaia job run-now \(record.identity)"
+            return
+                "It sleeps in '\(step.name)'\(until)\(command("; to end the sleep: gaia job run-now \(record.identity)"))"
         }
         let start = "It waits in '\(step.name)' for \(child), which"
         guard let called = try await store.diagnostics(of: child) else {
@@ -35,7 +38,7 @@ extension JobExplainer {
         }
         let state = called.stepWait ?? called.state.rawValue
         let remedy = called.state == .indeterminate ? "to decide about it" : "see"
-        return "\(start) is \(state); \(remedy): gaia job explain \(child)"
+        return "\(start) is \(state)\(command("; \(remedy): gaia job explain \(child)"))"
     }
 
     /// Nil if no step of the job is indeterminate.
@@ -46,8 +49,9 @@ extension JobExplainer {
         return (
             "indeterminate",
             "Its step '\(step.name)' began at \(step.startedAt), has no result, and must not be repeated.\(others) "
-                + "Find out whether it took effect, then: gaia job resolve \(record.identity) --step \(Self.word(step.name)) "
-                + "--as succeeded --output JSON, or --as retry"
+                + "Find out whether it took effect"
+                + command(", then: gaia job resolve \(record.identity) --step \(Self.word(step.name)) ")
+                + command("--as succeeded --output JSON, or --as retry")
         )
     }
 

@@ -82,6 +82,7 @@ struct DashboardTests {
 
                 try await visitor.open("/jobs?state=sleeping", showing: "asleep")
                 try await visitor.open("/job?id=test/asleep", showing: "It sleeps in 'cool-off' until")
+                #expect(try await !visitor.value("$('#explanation').textContent").contains("gaia "))
                 try await visitor.act("Run now", "made due")
                 #expect(try await web.fleet.job("asleep")?.summary.steps.map(\.state) == ["succeeded"])
             }
@@ -120,7 +121,8 @@ struct DashboardTests {
             count += 1
             try await run(fleet, "unsure", ["<img>\(count)"])
             return try await visitor.value(
-                "$('#events').textContent.includes('<img>') && parseFloat($('[aria-label=Queues] dd').textContent) > 0") == "true"
+                "$('#events').textContent.includes('<img>') && parseFloat($('[aria-label=Queues] dd').textContent) > 0")
+                == "true"
         }
         try await visitor.sees("gaia", in: "[aria-label=Queues]")
         try await visitor.act("Pause", asks: false, "Paused gaia")

@@ -30,12 +30,13 @@ extension DashboardPages {
         let record = try await record()
         guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
         let isHidden = settings.hides(record.type)
-        let explainer = JobExplainer(
+        var explainer = JobExplainer(
             store: store, parts: dashboard.setup.status, hidesMessages: isHidden
         ) { name in
             let broker = await dashboard.watch.use().read().snapshot.broker
             return broker.fault == nil ? broker.content?.queues.first { $0.name == name } : nil
         }
+        explainer.namesCommands = false
         let explanation = try await explainer.explain(record, job, listsSteps: false)
         let actions = try await store.actions(on: record.identity.description, atMost: Self.rowsMax)
         let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
@@ -69,7 +70,7 @@ extension DashboardPages {
     func jobDocument() async throws -> PageResponse {
         let record = try await record()
         if settings.hides(record.type) {
-            throw PageError("This type is hidden for you. Use gaia job show.", status: 403)
+            throw PageError("This type is hidden for you.", status: 403)
         }
         if let name = fields["step"] {
             let steps =
@@ -208,7 +209,7 @@ extension DashboardPages {
         if let payload {
             // A changed address could send the rest of the payload anywhere.
             if settings.hides(record.type) {
-                throw PageError("This payload is hidden. Use gaia dead replay to change it.", status: 403)
+                throw PageError("This payload is hidden for you, so you cannot change it.", status: 403)
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
