@@ -3,6 +3,7 @@ import FleetModel
 import FleetPages
 import FleetStatus
 import FleetStore
+import FleetWeb
 
 extension DashboardPages {
     private static func link(toBulkAction id: String) -> String { address("/bulk", ["id": id]) }
