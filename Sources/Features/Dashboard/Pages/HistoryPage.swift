@@ -56,8 +56,8 @@ extension DashboardPages {
                 <header><h1>\(title)</h1><div class='tabs' role='group' aria-label='Period'>\(for: tabs, { $0 })</div></header>
                 <div id='verdict'>\(if: !view.history.isComplete, Self.historyGap)\(view.verdict)</div>
                 \(HTML.section("Outcomes", aside: links, outcomes))
-                \(HTML.section("Run time", aside: "of each attempt, whatever its outcome", view.runCharts))
-                \(HTML.section("Wait", aside: "from published or due until claimed", view.waitCharts))\(types)
+                \(HTML.section("Run time", aside: "of attempts that succeeded or failed", view.runCharts))
+                \(HTML.section("Wait", aside: "from published or due until the first claim", view.waitCharts))\(types)
                 <section><details><summary>The numbers as a table</summary>\(view.table)\(releases(view.history))</details></section>
                 """)
     }
