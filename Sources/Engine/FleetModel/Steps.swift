@@ -98,6 +98,7 @@ extension JobContext {
     ///   - isRepeatable: whether `body` may run again after it was interrupted. If not, the job becomes `indeterminate` then, and
     ///     an operator decides. The same happens if `body` throws, unless the error says that it had no effect: a ``JobFailure``
     ///     that is not unsafe, or a ``JobSnooze``.
+    ///   - isolation: the caller's actor, on which `body` runs. Leave it out.
     ///   - body: does the work. It cannot sleep, wait for a signal or call a job.
     /// - Returns: the result, decoded from its record. So all attempts get the same value.
     /// - Throws: the errors of `body`, ``StepError``, ``ClaimLost``, ``JobSuspension``, `CancellationError`.
