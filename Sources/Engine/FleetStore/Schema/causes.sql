@@ -17,7 +17,7 @@ begin
     return coalesce((
         select regexp_replace(lower(m[1]), '\.*(:80|:443)?$', '')
         from unnest(array[left(target, 2000), message]) with ordinality as t (text, position),
-            regexp_match(t.text, '://(?:[^/?#\s]*@)?((?:[[:alnum:]_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?)') m
+            regexp_match(t.text, '://(?:[^/?#\s]*@)?(?![^/?#\s]*@)((?:[[:alnum:]_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?)') m
         where m is not null
         order by position
         limit 1), '');
