@@ -47,7 +47,7 @@ package struct BulkAction: Sendable {
 }
 
 extension FleetStore {
-    private static let countedMax = 2_000
+    private static let countedMax = 1_000
 
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
     ///

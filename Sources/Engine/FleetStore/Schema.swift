@@ -24,7 +24,8 @@ package struct Schema: Sendable {
     package static let engine = Schema(
         name: "engine", tables: EmbeddedText.tables_sql,
         functions: [
-            EmbeddedText.timeline_sql, EmbeddedText.causes_sql, EmbeddedText.jobs_sql, EmbeddedText.job_control_sql, EmbeddedText.locks_sql,
+            EmbeddedText.timeline_sql, EmbeddedText.causes_sql, EmbeddedText.jobs_sql, EmbeddedText.job_control_sql,
+            EmbeddedText.locks_sql,
             EmbeddedText.limits_sql, EmbeddedText.cron_sql, EmbeddedText.workflows_sql, EmbeddedText.erasing_sql,
             EmbeddedText.backlog_limits_sql, EmbeddedText.backlog_sql, EmbeddedText.picking_sql,
             EmbeddedText.staging_sql, EmbeddedText.releasing_sql, EmbeddedText.steps_sql, EmbeddedText.runs_sql,

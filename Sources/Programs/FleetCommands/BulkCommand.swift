@@ -54,7 +54,8 @@ struct BulkCommand: AsyncParsableCommand {
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Count the jobs for a new action.",
-            discussion: "replay and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
+            discussion:
+                "replay and drop take discarded jobs, and cancel takes unfinished ones. Other matches are left alone.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "replay, cancel or drop.")
@@ -91,7 +92,8 @@ struct BulkCommand: AsyncParsableCommand {
         var reason: String?
 
         func run() async throws {
-            try await target.perform(StartBulkAction(target.id, limit: limit, pastFailures: pastFailures, reason: reason))
+            try await target.perform(
+                StartBulkAction(target.id, limit: limit, pastFailures: pastFailures, reason: reason))
         }
     }
 

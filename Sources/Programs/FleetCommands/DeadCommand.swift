@@ -64,7 +64,9 @@ struct DeadCommand: AsyncParsableCommand {
         private static func rows(_ group: ListFailures.Group) -> [[String]] {
             func row(_ part: ListFailures.Group, _ cause: [String], _ message: String) -> [String] {
                 let trend = part.trend.map { Format.curve($0.map(Double.init), width: $0.count) }
-                let figures = [Format.count(part.count), Format.count(part.trend?.last), trend ?? "-", part.last ?? "-"]
+                let figures = [
+                    Format.count(part.count), Format.count(part.trend?.last), trend ?? "-", part.last ?? "-",
+                ]
                 return [part.group] + figures + cause + [message.count <= 90 ? message : message.prefix(89) + "…"]
             }
             let cause = [group.type, group.cause, group.host ?? "-"]

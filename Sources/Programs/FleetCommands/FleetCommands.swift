@@ -23,7 +23,8 @@ package enum FleetCommands {
         (
             "Job",
             [
-                EnqueueCommand.self, JobCommand.self, RunCommand.self, BulkCommand.self, DeadCommand.self, CronCommand.self,
+                EnqueueCommand.self, JobCommand.self, RunCommand.self, BulkCommand.self, DeadCommand.self,
+                CronCommand.self,
                 TypesCommand.self,
             ]
         ),

@@ -120,7 +120,8 @@ struct BulkActionTests {
             try await ledger.end("true", as: "discarded")
             var ids: [String] = []
             for _ in 1...6 {
-                ids.append(try await store.addBulkAction(.drop, on: JobFilter(subject: "mina"), by: "ada", within: .zero))
+                ids.append(
+                    try await store.addBulkAction(.drop, on: JobFilter(subject: "mina"), by: "ada", within: .zero))
             }
             #expect(try await store.bulkAction(ids[0]) == nil)
             #expect(try await !store.startBulkAction(ids[1], by: "ada"))

@@ -140,7 +140,9 @@ private struct Bench {
         {
             return status == .exited(65)
         }
-        if command.hasPrefix("gaia bulk continue") || command.hasPrefix("gaia bulk stop") { return status == .exited(65) }
+        if command.hasPrefix("gaia bulk continue") || command.hasPrefix("gaia bulk stop") {
+            return status == .exited(65)
+        }
         if command.hasPrefix("gaia service remove") { return status == .exited(66) }
         if command.hasPrefix("gaia lock release") || command.hasPrefix("gaia memory model remove") {
             return status == .exited(66)

@@ -33,7 +33,8 @@ language sql stable as $$
         when j.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
         else array[
-            case when j.not_before = gaia.never() or j.state = 'scheduled' and j.steps > 0 then 1 when j.state <> 'running' then 3 else 4 end,
+            case when j.not_before = gaia.never() or j.state = 'scheduled' and j.steps > 0 then 1
+                when j.state <> 'running' then 3 else 4 end,
             -gaia.microseconds(j.created_at)] end
 $$;
 
@@ -124,8 +125,8 @@ begin
         return false;
     end if;
     old := a;
-    select coalesce(array_agg(job order by n) filter (where verdict = 'busy'), '{}'), array_agg(job order by n) filter (where verdict = 'failed'),
-        a.passed + count(*) filter (where verdict = 'passed')
+    select coalesce(array_agg(job order by n) filter (where verdict = 'busy'), '{}'),
+        array_agg(job order by n) filter (where verdict = 'failed'), a.passed + count(*) filter (where verdict = 'passed')
     into a.wave, failed, a.passed
     from unnest(old.wave) with ordinality w (job, n), lateral (
         select gaia.wave_verdict(old, o) as verdict from gaia.job o

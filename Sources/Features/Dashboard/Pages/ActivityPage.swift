@@ -27,8 +27,10 @@ extension DashboardPages {
             bytesMax: bytesMax
         ) {
             [
-                "<b>\($0.verb, max: 40)</b>", $0.verb.hasSuffix("bulk action")
-                    ? "<a href='\(address("/bulk", ["id": $0.target]))'>\($0.target, max: 260)</a>" : "\($0.target, max: 260)",
+                "<b>\($0.verb, max: 40)</b>",
+                $0.verb.hasSuffix("bulk action")
+                    ? "<a href='\(address("/bulk", ["id": $0.target]))'>\($0.target, max: 260)</a>"
+                    : "\($0.target, max: 260)",
                 "\($0.outcome ?? "Not known: it may have happened.", max: 300)",
                 !isOperator && $0.actor.hasPrefix("user:") ? "a user" : "\($0.actor, max: 100)", .time($0.at),
             ]

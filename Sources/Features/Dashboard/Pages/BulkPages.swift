@@ -154,6 +154,7 @@ extension DashboardPages {
     }
 
     func stopBulkAction() -> Action {
-        Action(StopBulkAction(self["id"]), in: operations, question: nil, destination: Self.link(toBulkAction: self["id"]))
+        Action(
+            StopBulkAction(self["id"]), in: operations, question: nil, destination: Self.link(toBulkAction: self["id"]))
     }
 }

@@ -33,7 +33,9 @@ package struct BulkView: Codable, Sendable {
         (id, actor, createdAt, verb, state) = (action.id, action.actor, action.createdAt, action.verb, action.state)
         (types, states, leftAlone, isCut) = (action.types, action.states, action.leftAlone, action.isCut)
         (jobs, changed, skipped, failures) = (action.jobs, action.changed, action.skipped, action.failures)
-        (pastFailures, waves, failedJob, changedAt) = (action.continues, action.waves, action.failedJob, action.changedAt)
+        (pastFailures, waves, failedJob, changedAt) = (
+            action.continues, action.waves, action.failedJob, action.changedAt
+        )
         let wave = action.state == .running ? action.wave : []
         (waiting, waitsFor) = (wave.count, wave.first)
         var shown = action.filter
