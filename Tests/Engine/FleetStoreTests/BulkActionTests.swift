@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 @Suite("Bulk actions", .timeLimit(.minutes(30)))
