@@ -3,7 +3,7 @@
 import concurrent.futures, http.client, json, os, socket, sys, time, urllib.request, uuid
 
 def handle(job, log):  # Your code. Nothing interrupts it. A long job must send progress, and stop if the response says so.
-    log(f"greeting in attempt {job['attempt']}")
+    log(f"greeting in attempt {job['attempt']}")  # Lines are sent with each heartbeat, and with the outcome.
     return {"greeting": f"Hello, {job['payload']['name']}!"}
 
 def post(path, **body):  # Repeats a request until it is answered. Returns {} if the lease or the job is lost.
@@ -29,12 +29,12 @@ while (status := send("renew").get("status")) != "draining":
     if not status:  # The lease has ended.
         me = post("", **profile, previous=me["worker"])
     for job in send("claim?wait=5", request=str(uuid.uuid4())).get("jobs", []):
-        claim = {"id": job["id"], "token": job["token"], "log": [], "log_offset": 0}  # The log goes with the outcome.
+        claim = {"id": job["id"], "token": job["token"], "log": [], "log_offset": 0}
         work = threads.submit(handle, job, claim["log"].append)
         while not concurrent.futures.wait([work], timeout=me["heartbeat_ms"] / 1000).done:
             send("renew")
-        if work.exception():  # Leave out "kind" if another attempt can help.
-            send("fail", jobs=[{**claim, "kind": "permanent", "message": repr(work.exception())}])
-        else:
-            send("complete", jobs=[{**claim, "output": work.result()}])
+            if (new := claim["log"][:]) and send("progress", jobs=[{**claim, "log": new}]):
+                claim["log_offset"], claim["log"][:len(new)] = claim["log_offset"] + len(new), []
+        outcome = {"kind": "permanent", "message": repr(error)} if (error := work.exception()) else {"output": work.result()}
+        send("fail" if error else "complete", jobs=[{**claim, **outcome}])  # Leave out "kind" if another attempt can help.
 send("leave")

@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 @Suite("The causes of discarded jobs")
@@ -18,13 +19,29 @@ struct CauseTests {
         ["connect to 10.0.0.1:5432: Connection refused", "connect to [fe80::1]:80: Connection refused"],
         ["connect to 10.0.0.1:5432: Connection reset"],
         ["the server answered 400: our API key has expired"], ["the server answered 400: this customer is blocked"],
-        [#"400: {"error":"our API key has expired","id":"abc"}"#, #"400: {"error":"our API key has expired","id":"x"}"#],
+        [
+            #"400: {"error":"our API key has expired","id":"abc"}"#,
+            #"400: {"error":"our API key has expired","id":"x"}"#,
+        ],
         [#"400: {"error":"\"ada\" is blocked","id":"abc"}"#, #"400: {"error":"'bo' is blocked","id":"abc"}"#],
         [#"400: {"code":1001}"#], [#"400: {"code":2002}"#],
         [#"400: {"why":"the cart is empty"}"#], [#"400: {"why":"the shop is closed"}"#],
         ["400: <html><h1>Invalid Token</h1></html>"], ["400: <html><h1>Account Suspended</h1></html>"],
         [#"Refusal(message: "wrong password")"#], [#"Refusal(message: "wrong region")"#],
+        ["RuntimeError('disk full')"], ["RuntimeError('quota used up')"],
+        ["psycopg2.OperationalError"], ["psycopg2.IntegrityError"],
+        ["HTTP/1.1 502"], ["HTTP/1.1 504"], ["ERROR 1062 (23000)"], ["ERROR 1213 (40001)"],
+        ["exited with code 1"], ["exited with code 139"], ["\u{1B}[31mrefused"], ["\u{1B}[31mtimeout"],
+        ["订单12345已取消", "订单9已取消"], ["库存12345不足"],
+        ["Key (login)=(ada) exists for user=ada", "Key (login)=(bo) exists for user=bo"],
+        ["org-AbCdEfGhIj is over its limit", "org-ZyXwVuTsRq is over its limit"],
+        [traceback(1, "KeyError: 7"), traceback(20, "KeyError: 8")], [traceback(20, "TimeoutError")],
     ]
+
+    private static func traceback(_ frames: Int, _ error: String) -> String {
+        let frame = "  File \"/app/main.py\", line 3, in handle\n    result = call(first, second)\n"
+        return "Traceback (most recent call last):\n" + String(repeating: frame, count: frames) + error
+    }
 
     /// Discards the jobs `NAME-1` to `NAME-COUNT`.
     private func discard(
@@ -63,7 +80,8 @@ struct CauseTests {
             try await discard(ledger, "blocked", 2, host: "a.example", "this customer is blocked")
             try await discard(ledger, "other", 4, host: "b.example:8080", "our API key has expired")
             try await discard(ledger, "code", 1, code: "mail", "no")
-            try await ledger.pool.script("update gaia.discarded_job set at = at - interval '150 minutes' where key = 'key-1'")
+            try await ledger.pool.script(
+                "update gaia.discarded_job set at = at - interval '150 minutes' where key = 'key-1'")
             let groups = try await store.discardedGroups(subgroupsMax: 3)
             #expect(groups.map { "\($0.host) \($0.count)" } == ["a.example 7", "b.example:8080 4", " 1"])
             #expect(groups[0].subgroups.map(\.count) == [5, 2] && groups[0].trend.suffix(3) == [1, 0, 6])
@@ -87,11 +105,42 @@ struct CauseTests {
         }
     }
 
+    @Test("A job that has never run has no host, and a type that was written by hand stops no count")
+    func neverRun() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script(
+                """
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, not_before)
+                select 'test', 'k', string_agg(md5(n::text), ''), 'scheduled', 1, '{"url": "http://a.example"}', '', now()
+                from generate_series(1, 200) n;
+                update gaia.job
+                set state = 'discarded', finished_at = now(), errors = jsonb_build_array(gaia.error_of('test', 'k', 'deadline', 0, null))
+                """)
+            _ = try await ledger.store.foldCauses()
+            #expect(try await ledger.store.discardedGroups().map { "\($0.host) \($0.count)" } == [" 1"])
+            #expect(try await ledger.lines("select length(type)::text from gaia.history_entry") == ["120"])
+        }
+    }
+
+    @Test("An indeterminate job is no longer counted when its person is erased")
+    func erased() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let owned = try await ledger.own("a", by: ledger.worker())
+            let failure = JobFailure(.unsafe, code: "unsure", message: "")
+            _ = try await ledger.complete("a", owned, .markIndeterminate(failure))
+            try await ledger.pool.script("update gaia.job set subject = 'ada'")
+            _ = try await ledger.store.beginErasure(of: "ada", patience: testTimeout)
+            #expect(try await ledger.store.eraseJobs(of: "ada", patience: testTimeout).erased == 1)
+            #expect(try await ledger.store.overview().indeterminateJobs == 0)
+        }
+    }
+
     @Test("An indeterminate job is counted until it is resolved")
     func indeterminate() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let owned = try await ledger.own("a", by: ledger.worker())
-            _ = try await ledger.complete("a", owned, .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "")))
+            _ = try await ledger.complete(
+                "a", owned, .markIndeterminate(JobFailure(.unsafe, code: "unsure", message: "")))
             #expect(try await ledger.store.overview().indeterminateJob == "test/a")
             try await ledger.pool.script("select gaia.resolve('test', 'a', 'retry')")
             #expect(try await ledger.store.overview().indeterminateJobs == 0)

@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import FleetTestKit
+import Glibc
 import PostgresClient
 import TestSupport
 import Testing
@@ -97,6 +98,25 @@ struct JobLogPageTests {
             let page = try await browser.get("/job?id=test/k")
             #expect(page.status == 200 && !page.text.contains("secret line"))
             #expect(try await browser.get("/job.log?id=test/k").status == 403)
+        }
+    }
+
+    @Test("The lines of a killed worker stay, and the next attempt adds its own")
+    func killed() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+                let job = JobIdentity(subsystem: "gaia", key: "k")
+                _ = try await programs.serve("dispatcher", "dispatcher")
+                let first = try await programs.serve("worker", "first")
+                let payload = Array(#"{"lines": 2, "ms": 600000}"#.utf8)
+                try await fleet.enqueue([Job(type: NoopParameters.type, key: "k", payload: payload)])
+                try await eventually("two lines") { try await fleet.store.log(of: job).count == 2 }
+                try first.signal(SIGKILL)
+                _ = try await programs.serve("worker", "second")
+                try await eventually("four lines") { try await fleet.store.log(of: job).count == 4 }
+                let lines = try await fleet.store.log(of: job)
+                #expect(lines.map(\.number) == [1, 2, 3, 4] && lines[1].token < lines[2].token)
+            }
         }
     }
 

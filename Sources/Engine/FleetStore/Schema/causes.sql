@@ -30,7 +30,8 @@ language plpgsql immutable as $$
 declare
     -- After such a key or such words, quoted text is a reason and not a value.
     label constant text := '(?:[{,(]\s*\w*(?:errors?|err|messages?|msg|reason|details?|title|description|code|type|status|cause)\s*[:=]'
-        '|\m(?:error|message|reason)[:=(]|\m(?:said|says|answered|replied|responded with):?|^|\m[1-5][0-9][0-9]:)\s*\[?\s*$';
+        '|(?:error|exception|failure|\mmessage|\mreason)[:=(]|\mfailed\(|\m(?:said|says|answered|replied|responded with):?|^'
+        '|\m[1-5][0-9][0-9]:)\s*\[?\s*$';
     complaint constant text := '(?:invalid|expired|blocked|denied|missing|exceeded|unknown|forbidden|declined|required|insufficient)';
     -- A sentence has one of these words, and a value rarely has.
     grammar constant text := '(?:is|are|was|were|has|have|had|does|did|not|no|cannot|can|could|must|too|already|failed)';
@@ -41,12 +42,16 @@ declare
         'plan|profile|quota|rate|record|request|role|server|service|session|status|subscription|the|this|timeout|token|unknown|your|'
         'un[a-z]+(?:ed|able))';
     capitalised constant text := '[A-ZÀ-Þ][A-Z]?[a-zß-ɏ]+(?:-?[A-ZÀ-Þ][a-zß-ɏ]+)?';
-    rest text := left(message, 1000);
-    -- Numbers that are codes.
+    -- Without colours, and without the frames of a stack trace: Python's reason comes after them.
+    rest text := left(regexp_replace(
+        left(message, 2000), '\x1b\[[0-9;]*m|\n[ \t]+(?:at |File ")[^\n]*(?:\n    [^\n]*)*', ' ', 'g'), 1000);
+    -- Codes that look like values.
     codes constant text := array_to_string(array(
-        select concat(m[1], m[2]) from regexp_matches(rest,
-            '(?:(?:"|err[a-z]*[_ ]?|exit )code|errno|sqlstate|exit status|signal)"?[:= ]+"?([0-9A-Z]*[0-9]+)\M'
-            '|\m(?:status(?: code)?|http|answered|returned)"?[:= ]+([1-5][0-9][0-9])\M', 'gi') m), ' ');
+        select array_to_string(m, '') from regexp_matches(rest,
+            '(?:(?:"|err[a-z]*[_ ]?|exit |exited with |domain )code|errno|sqlstate|exit status|signal)"?[:= ]+"?(-?[0-9A-Z]*[0-9]+)\M'
+            '|\m(?:status(?: code)?|http(?:/[0-9.]+)?|answered|returned)"?[:= ]+([1-5][0-9][0-9])\M'
+            '|\m(?:error |ora-|curl: \()([a-z]{0,2}[0-9]{1,5})\M(?![.:/-][0-9])|occurred \((\w+)\)'
+            '|\.(\w+(?:error|exception))\M', 'gi') m), ' ');
     kept text := '';
     part text[];
     names text;
@@ -72,10 +77,14 @@ begin
         end loop;
         rest := regexp_replace(kept, '\\[nrt]\M', ' ', 'g');
     end if;
+    rest := regexp_replace(rest, '((?:\m|_)(?:id|name|key|user|customer|account|tenant)|\))=(?:[\w.@+-]+|\([^()]*\))', '\1 # ', 'g');
+    -- Chinese and Japanese have no spaces around their values.
+    rest := regexp_replace(rest, '[\u3000-\u9fff\uff00-\uffef]+', ' \& ', 'g');
     -- Addresses and paths; words with digits; names of files and hosts; ids of letters; months and days.
     rest := regexp_replace(rest,
         '[^\s,;(){}]*[@/\\][^\s,;(){}]*|[\w.:+-]*[0-9][\w.:+-]*|[\w.-]+\.(?:[a-z]{2,4}|local|internal|example)\M'
         '|\m[a-z]+_[A-Za-z]*[a-z][A-Z][A-Za-z]*|\m[a-fA-F]{6,}\M|\m[a-f:]*::[a-f:]*\M'
+        '|[\w.-]*[a-z](?!As|At|By|Db|I[dnos]|No|O[fknr]|To|Up)[A-Z]+[a-z][A-Z][\w.-]*'
         '|\m(?:Mon|Tues?|Wed(?:nes)?|Thu(?:rs)?|Fri|Sat(?:ur)?|Sun)(?:day)?\M'
         '|\m(?:Jan(?:uary)?|Feb(?:ruary)?|Mar(?:ch)?|Apr(?:il)?|May|June?|July?|Aug(?:ust)?|(?:Sep|Oct|Nov|Dec)(?:[a-z]*ber)?)\M',
         ' # ', 'g');
@@ -121,6 +130,8 @@ declare
     error constant jsonb := new.errors -> -1;
     the_code constant text := coalesce(error ->> 'code', '');
     the_message constant text := left(coalesce(error ->> 'message', ''), 1000);
+    -- A row that was written by hand can have a type that fits into no index.
+    the_type constant text := left(new.type, 120);
     the_host text;
 begin
     if old.state = 'indeterminate' then
@@ -130,10 +141,11 @@ begin
         insert into gaia.indeterminate_job (subsystem, key) values (new.subsystem, new.key) on conflict do nothing;
     -- If an operator has decided this, no operator has to look at it.
     elsif new.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
-        the_host := gaia.failure_host(new.payload, the_message);
+        -- A job that has never run has called no host.
+        the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(new.payload, the_message) end;
         insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker)
         values (
-            new.subsystem, new.key, new.type, gaia.fingerprint(new.type, the_code, the_host, the_message),
+            new.subsystem, new.key, the_type, gaia.fingerprint(the_type, the_code, the_host, coalesce(error ->> 'message', '')),
             coalesce(error ->> 'kind', ''), the_code, the_host, the_message,
             coalesce((error ->> 'attempt')::integer, new.attempt), coalesce(error ->> 'worker', ''))
         on conflict (subsystem, key) do update
@@ -142,7 +154,8 @@ begin
     end if;
     return null;
 end $$;
-create or replace trigger job_failed after update of state on gaia.job
+-- Not "update of state": an erasure cancels a job in another trigger.
+create or replace trigger job_failed after update on gaia.job
 for each row when ((new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate') and new.state <> old.state)
 execute function gaia.note_failure();
 

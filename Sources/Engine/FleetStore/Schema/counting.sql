@@ -21,8 +21,8 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
     insert into gaia.history_entry (type, succeeded, retried, discarded, cancelled, indeterminate)
     values (
-        new.type, (new.state = 'succeeded')::integer, (new.state = 'retrying')::integer, (new.state = 'discarded')::integer,
-        (new.state = 'cancelled')::integer, (new.state = 'indeterminate')::integer);
+        left(new.type, 120), (new.state = 'succeeded')::integer, (new.state = 'retrying')::integer,
+        (new.state = 'discarded')::integer, (new.state = 'cancelled')::integer, (new.state = 'indeterminate')::integer);
     return null;
 end $$;
 revoke execute on function gaia.count_outcome from public;
@@ -40,8 +40,8 @@ for each row when (new.finished_at is not null and new.state <> 'succeeded') exe
 create or replace function gaia.note_release() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 begin
-    insert into gaia.release (subsystem, name) select distinct s, new.release from unnest(new.subsystems) s order by s
-    on conflict do nothing;
+    insert into gaia.release (subsystem, name) select distinct s, left(new.release, 200) from unnest(new.subsystems) s
+    order by s on conflict do nothing;
     if found then
         delete from gaia.release
         where ctid = any (array(

@@ -13,6 +13,8 @@ actor CodingSession {
     private struct Claim {
         /// As `gaia web` has sent it.
         let job: JSONValue
+        /// How many log lines were sent. Nil for a claim of an earlier process, whose count is unknown.
+        var lines: Int?
         var cancelReason: String?
         /// An outcome was sent, and may have been written. So the task is not lost if a renewal does not list it.
         var isSettling = false
@@ -173,7 +175,7 @@ actor CodingSession {
             try Task.checkCancellation()
             requestID = UUID().uuidString
             if let job = response["jobs"]?[0], registration?.owner == owner {
-                claim = Claim(job: job)
+                claim = Claim(job: job, lines: 0)
                 return "This is your task:\n" + Self.text(job)
             }
             switch response["status"]?.string {
@@ -208,12 +210,18 @@ actor CodingSession {
             }
             var entry = members
             for name in ["id", "token"] { entry[name] = current.job[name] }
+            if let added = members["log"]?.array?.count, let sent = current.lines {
+                // They count also if the request fails, because they may be stored.
+                entry["log_offset"] = .number(Double(sent))
+                claim?.lines = sent + added
+            }
             if verb != .progress { claim?.isSettling = true }
             do {
                 let receipt = try await send(verb, as: owner, ["jobs": .array([.object(entry)])])["jobs"]?[0]
                 if verb == .progress { claim?.cancelReason = receipt?["cancel"]?.string } else { claim = nil }
                 if isDrained { wakeUp.notify() }
-                return receipt?["state"]?.string ?? "unknown"
+                let state = receipt?["state"]?.string ?? "unknown"
+                return receipt?["log_failed"] == nil ? state : "\(state), but the lines of 'log' were not stored"
             } catch let failure as PullClient.Failure where failure.status < 500 {
                 claim?.isSettling = current.isSettling
                 if failure.code == .staleToken { loseTask() }

@@ -111,15 +111,16 @@ async def tools():
         await a("set_busy", minutes=0)
         task = await a.take()
         assert task["instructions"] == "Schöne\nGrüße" and task == await a.take("You already have")
-        await a("report_progress", id="session/one", note="half done", percent=50)
+        await a("report_progress", id="session/one", note="half done", percent=50, log="built\ntested")
         await b("list_sessions", "src/lexer")
         await a("give_back_task", "Your task is session/one", error=True, id="session/other", reason="")
         await a("give_back_task", id="session/one", reason="needs Swift")
         assert [note["note"] for note in (await b.take())["notes"]] == ["half done", "needs Swift"]
-        await b("finish_task", id="session/one", outcome="failed", summary="tests fail")
+        await b("finish_task", id="session/one", outcome="failed", summary="tests fail", log="1 failed")
         assert (await a.take())["attempt"] == 2
         await a("finish_task", "succeeded", id="session/one", outcome="succeeded", summary="all green")
         assert "all green" in await gaia("job", "show", "session/one", "--json")
+        assert await logged("session/one") == ["built", "tested", "1 failed"]
 
         asking = asyncio.create_task(a("ask_person", "question: spaces", question="Tabs?", wait_seconds=45))
         await sessions(until=lambda found: found[0]["status"] == "waiting")
@@ -147,18 +148,23 @@ async def tools():
     await sessions(until=lambda found: not found)
 
 
+async def logged(job):
+    return [line["text"] for line in json.loads(await gaia("job", "logs", job, "--json"))]
+
+
 async def restarts():
     await enqueue("one")
     async with session() as a:
         await a.take()
-        await a("report_progress", id="session/one", note="half done")
+        await a("report_progress", id="session/one", note="half done", log="before the kill")
         taken = (await sessions())[0]["name"]
         assert "choose another --name" in await gaia("mcp", "--name", taken, status=65, env=ENVIRONMENT)
         os.kill(a.pid, signal.SIGKILL)
     async with session() as a:
         task = await a.take("You already have")
         assert (task["attempt"], task["notes"][0]["note"]) == (1, "half done"), task
-        await a("report_progress", "running", id="session/one", note="nearly done")
+        await a("report_progress", "running", id="session/one", note="nearly done", log="after it")
+        assert await logged("session/one") == ["before the kill", "after it"]
     async with session("--name", str(uuid.uuid4())) as b, session() as c:
         await b.take()
         os.kill(b.pid, signal.SIGTERM)
