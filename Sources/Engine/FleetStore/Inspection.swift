@@ -43,7 +43,7 @@ package struct JobRecord: Sendable {
     package let replacedBy: String?
     package let run: String?
     package let traceparent: String?
-    /// One of ``JobSearch/waits`` if the job waits for other jobs or in a step. Its state is then `scheduled`.
+    /// One of ``JobFilter/waits`` if the job waits for other jobs or in a step. Its state is then `scheduled`.
     package let wait: String?
     package var summary = StepSummary()
 }

@@ -8,7 +8,7 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
     package var key, subject: String
     /// Whether ``subject`` is the whole subject.
     package var isExact: Bool
-    /// A type or a subsystem; the whole name of a run; one of ``states``; the fingerprint of a cause in gaia.discarded_job.
+    /// A type or a subsystem; the whole name of a run; one of ``states``; the name of a ``DiscardedGroup``.
     package var type, run, state, cause: String
     /// The job was created at or after `from`, and before `until`. In microseconds since 1970.
     package var from, until: Int64?
@@ -40,12 +40,16 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         guard let isExact = text("exact").isEmpty ? false : Bool(text("exact")) else {
             throw InvalidJobFilter("'exact' must be true or false")
         }
-        if isExact, text("subject").isEmpty { throw InvalidJobFilter("'exact' needs a subject") }
+        if isExact, text("subject").isEmpty { throw InvalidJobFilter("an exact match needs a subject") }
+        let cause = DiscardedGroup.name(in: text("cause")) ?? text("cause")
+        guard cause.isEmpty || DiscardedGroup.name(in: cause, after: "") != nil else {
+            throw InvalidJobFilter("'cause' must be the name of a cause, as the list of failures shows it")
+        }
         let (from, until) = (try Self.time(text("from"), "from"), try Self.time(text("until"), "until"))
         if let from, let until, from >= until { throw InvalidJobFilter("'from' must be earlier than 'until'") }
         self.init(
             key: text("key"), subject: text("subject"), isExact: isExact, type: text("type"), run: text("run"),
-            state: text("state"), cause: text("cause"), from: from, until: until)
+            state: text("state"), cause: cause, from: from, until: until)
     }
 
     /// The conditions that are set, without ``access``.
@@ -86,7 +90,7 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         let time = String(text.map { $0 == " " ? "T" : $0 })
         for rest in ["", "Z", ":00Z", "T00:00:00Z"] {
             guard let seconds = RFC3339.date(time + rest)?.timeIntervalSince1970 else { continue }
-            return min(max(0, Int64((seconds * 1e6).rounded())), RunCursor.microsecondsMax)
+            return min(max(0, Int64((seconds * 1e6).rounded())), IndexCursor.microsecondsMax)
         }
         throw InvalidJobFilter("'\(name)' must be a time such as 2026-01-31T08:00:00Z, or an age such as 30m, 2h or 7d")
     }

@@ -18,7 +18,7 @@ package struct RunSummary: Sendable, Equatable {
     }
 
     package let name: String
-    /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobSearch/waits``,
+    /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobFilter/waits``,
     /// or `skipped` (it runs only on failure, and nothing failed).
     package let counts: [String: Int]
     /// Whether the run has more jobs than were counted. The newest are counted.
@@ -134,24 +134,24 @@ package struct RunRetryAnswer: Sendable, Equatable {
 }
 
 /// A cursor that no earlier page has returned.
-package struct InvalidRunCursor: Error, CustomStringConvertible {
+package struct InvalidCursor: Error, CustomStringConvertible {
     package var description: String { "the cursor is not valid; use the one that the previous page returned" }
 }
 
 /// A place in an index: `MICROSECONDS/NAME`, or empty for its start.
-struct RunCursor {
+struct IndexCursor {
     let microseconds: Int64?
     let name: String
 
     /// A time after all jobs. PostgreSQL converts times up to it exactly.
     static let microsecondsMax: Int64 = 1 << 53
 
-    init(_ text: String) throws(InvalidRunCursor) {
+    init(_ text: String) throws(InvalidCursor) {
         let digits = text.utf8.prefix { $0 != UInt8(ascii: "/") }
         microseconds = Int64(String(decoding: digits, as: UTF8.self))
         name = String(decoding: text.utf8.dropFirst(digits.count + 1), as: UTF8.self)
         guard text.isEmpty || (0...Self.microsecondsMax).contains(microseconds ?? -1), !text.utf8.contains(0) else {
-            throw InvalidRunCursor()
+            throw InvalidCursor()
         }
     }
 }
@@ -179,7 +179,7 @@ extension FleetStore {
 
     /// A page of the runs that have jobs in the ledger.
     ///
-    /// - Throws: ``InvalidRunCursor``.
+    /// - Throws: ``InvalidCursor``.
     package func runs(
         prefix: String = "", order: RunList.Order = .newest, after cursor: String? = nil, atMost limit: Int = 50
     ) async throws -> RunList {
@@ -189,7 +189,7 @@ extension FleetStore {
         var next: String? = cursor ?? ""
         if order == .name {
             let values: [PostgresValue] = [
-                .text(prefix), .text(try RunCursor(cursor ?? "").name), .int64(Int64(limit + 1)),
+                .text(prefix), .text(try IndexCursor(cursor ?? "").name), .int64(Int64(limit + 1)),
             ]
             for row in try await pool.execute(SQL.runsByName, values) {
                 let name: String = try row.get(0)
@@ -199,9 +199,9 @@ extension FleetStore {
         }
         for _ in 0..<Self.runStepsMax {
             guard let text = next, found.count <= limit else { break }
-            let place = try RunCursor(text)
+            let place = try IndexCursor(text)
             let values: [PostgresValue] = [
-                .text(prefix), .int64(place.microseconds ?? RunCursor.microsecondsMax), .text(place.name),
+                .text(prefix), .int64(place.microseconds ?? IndexCursor.microsecondsMax), .text(place.name),
                 .int64(Int64(Self.runJobsPerStep)),
             ]
             next = nil
@@ -245,12 +245,12 @@ extension FleetStore {
     }
 
     /// - Returns: nil if the ledger has no job of the run, and no request to cancel it.
-    /// - Throws: ``InvalidRunCursor``.
+    /// - Throws: ``InvalidCursor``.
     package func run(
         named name: String, after cursor: String? = nil, jobsMax: Int = RunDetails.jobsMax,
         countedMax: Int = RunDetails.countedMax
     ) async throws -> RunDetails? {
-        let place = try RunCursor(cursor ?? "")
+        let place = try IndexCursor(cursor ?? "")
         guard Job.flaw(inRun: name) == nil, let summary = try await summaries(of: [name], countedMax: countedMax).first
         else { return nil }
         func read(_ limit: Int, failuresAmong counted: PostgresValue) async throws -> [PostgresRow] {

@@ -18,25 +18,16 @@ struct JobCommand: AsyncParsableCommand {
     /// `gaia job list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "List the jobs in the ledger.",
-            discussion:
-                "It does not find jobs that are still only in a queue. Without --key, it can read the whole ledger.")
+            abstract: "List the jobs in the ledger, the newest first.",
+            discussion: """
+                It does not find jobs that are still only in a queue. It searches until it has enough jobs, so a search by type or \
+                state alone can read the whole ledger. --from shortens that.
+                """)
 
         @OptionGroup var settings: SettingsOptions
-        @Option(name: .long, help: "The start of the key.")
-        var key: String?
-        @Option(name: .long, help: "A job type or a subsystem.")
-        var type: String?
-        @Option(name: .long, help: "The subject of the jobs.")
-        var subject: String?
-        @Option(name: .customLong("run"), help: ArgumentHelp("The run of the jobs.", valueName: "run"))
-        var runName: String?
-        @Option(
-            name: .long,
-            help:
-                "A state, such as running or discarded; or waiting, blocked, sleeping, awaiting-signal or awaiting-call."
-        )
-        var state: String?
+        @OptionGroup var filter: JobFilterOptions
+        @Option(name: .long, help: "Continue an earlier list, which has printed this value.")
+        var after: String?
         @Option(name: .long, help: "The maximum number to list.")
         var limit = 50
         @Flag(name: .long, help: "Print JSON.")
@@ -49,13 +40,15 @@ struct JobCommand: AsyncParsableCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
-                var request = ListJobs(key: key, type: type, subject: subject, run: runName, state: state)
-                var jobs: [ListJobs.Summary] = []
+                var (jobs, next, total): ([ListJobs.Summary], String?, JobCount) = ([], after, JobCount())
                 repeat {
-                    let answer = try await loaded.perform(request)
-                    jobs += answer.jobs.prefix(limit - jobs.count)
-                    request.after = answer.next
-                } while request.after != nil && jobs.count < limit
+                    let answer = try await loaded.perform(
+                        ListJobs(filter.fields, after: next, limit: min(limit - jobs.count, ListJobs.jobsMax)))
+                    jobs += answer.jobs
+                    next = answer.next
+                    total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.isTotalExact)
+                } while next != nil && jobs.count < limit
+                if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
                 if json { return Terminal.print(try Terminal.json(jobs)) }
                 if jobs.isEmpty { return Terminal.print("no jobs found") }
                 let rows = jobs.map {
@@ -65,6 +58,7 @@ struct JobCommand: AsyncParsableCommand {
                     ]
                 }
                 Terminal.print(Terminal.table(["job", "type", "state", "attempt", "created", "subject"], rows))
+                Terminal.print("\(total.text)\(next.map { "; for older ones, add --after \($0)" } ?? "")")
             }
         }
     }

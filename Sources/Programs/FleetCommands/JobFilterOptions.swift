@@ -25,10 +25,9 @@ struct JobFilterOptions: ParsableArguments {
 
     /// See `JobFilter.fields`. An empty value stays, so that a bulk action can refuse it.
     var fields: [String: String] {
-        let group = cause.map { $0.hasPrefix("d-") ? String($0.dropFirst(2)) : $0 }
         let all: [String: String?] = [
             "key": key, "subject": subject, "exact": exact ? "true" : nil, "type": type, "run": runName, "state": state,
-            "cause": group, "from": from, "until": until,
+            "cause": cause, "from": from, "until": until,
         ]
         return all.compactMapValues { $0 }
     }

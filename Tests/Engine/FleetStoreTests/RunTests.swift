@@ -389,10 +389,10 @@ struct RunTests {
             let first = try #require(try await ledger.store.run(named: "r", jobsMax: 2))
             let second = try #require(try await ledger.store.run(named: "r", after: first.next, jobsMax: 2))
             #expect((first.jobs + second.jobs).map(\.identity.key) == ["k1", "k7", "k8", "k9"])
-            let search = JobSearch(key: "k2500", run: "r")
-            let found = try await ledger.store.search(search, after: nil, within: .seconds(600))
+            let search = JobFilter(key: "k2500", run: "r")
+            let found = try await ledger.store.jobs(matching: search, within: .seconds(600))
             #expect(found.jobs.map(\.identity.key) == ["k2500"] && found.next == nil)
-            await #expect(throws: InvalidRunCursor.self) { try await ledger.store.runs(after: "x") }
+            await #expect(throws: InvalidCursor.self) { try await ledger.store.runs(after: "x") }
         }
     }
 }

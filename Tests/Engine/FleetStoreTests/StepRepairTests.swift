@@ -132,7 +132,7 @@ struct StepRepairTests {
             #expect(record.wait == "awaiting-signal" && record.notBefore == nil)
             await expectRefusal(saying: "gaia job signal test/k") { _ = try await store.runNow(job) }
             for (wait, count) in [("awaiting-signal", 1), ("sleeping", 0)] {
-                let found = try await store.search(JobSearch(wait: wait), after: nil, within: .seconds(600))
+                let found = try await store.jobs(matching: JobFilter(state: wait))
                 #expect(found.jobs.count == count)
             }
             #expect(try await store.overview().overdue == 0)

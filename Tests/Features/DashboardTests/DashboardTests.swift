@@ -155,7 +155,7 @@ struct DashboardTests {
         try await fleet.enqueue([job])
         _ = try await fleet.mailbox.result(of: job.key)
         try await visitor.open(
-            "/jobs?subject=order+7&state=indeterminate&type=test", showing: "Searched the ledger to its end")
+            "/jobs?subject=order+7&state=indeterminate&type=test", showing: "1 job")
         try await visitor.press("j")
         try await visitor.value("document.activeElement.click()")
         try await visitor.wait("$('[href=\"http://traces.test/\(trace)\"]')")
@@ -374,7 +374,7 @@ struct DashboardTests {
                 #expect(try await owner.post("/action", confirmed, from: headers).isProblem(403, "another site"))
             }
             #expect(try await owner.get("/action?\(confirmed)").status == 303)
-            #expect(try await owner.get("/jobs?after=nonsense").status == 422)
+            #expect(try await owner.get("/jobs?after=nonsense").status == 400)
             #expect(try await owner.get("/bulk?id=\(id)").text.contains("Yes, replay 7 jobs"))
             #expect(try await store.actions(atMost: 1).isEmpty)
 

@@ -100,9 +100,10 @@ struct JobGrantTests {
                 #expect(answer.json["code"] == .string("not_for_users"), "\(answer)")
             }
             #expect(try await eve.post(workJSON(key, "other", Self.later)).status == 202)
-            for path in ["/v1/jobs", "/v1/job-explanations?key=k"] {
-                #expect(try await eve("GET", path).isProblem(403))
-            }
+            #expect(try await eve("GET", "/v1/job-explanations?key=k").isProblem(403))
+            let list = try await eve("GET", "/v1/jobs")
+            #expect(list.text.contains(#""subject":"eve""#) && !list.text.contains(#""subject":"ada""#), "\(list)")
+            #expect(try await eve("GET", "/v1/jobs?subject=ada").text.contains(#""total":0"#))
             for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "urgent": true"#, #", "priority": 1"#] {
                 #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
             }
@@ -167,6 +168,8 @@ struct JobGrantTests {
                 #expect(try await web.get(path).text.contains("secret"), "\(path)")
             }
             #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))
+            #expect(try await user("GET", "/v1/jobs?subject=s").text.contains(#""total":0"#))
+            #expect(try await owner("GET", "/v1/jobs?subject=s").text.contains(#""total":1"#))
             let patched = try await viewer("POST", "/v1/jobs/test/k/replay", #"{"patch": {"text": "a"}}"#)
             #expect(patched.isProblem(403, "enqueue:test.work.v1"), "\(patched)")
             let replayed = try await viewer("POST", "/v1/jobs/test/k/replay", "{}")

@@ -119,7 +119,7 @@ $$;
 -- The jobs of a cause or a subgroup. The planner inlines it, so `order by at` uses the indexes.
 create or replace function gaia.discarded_with(group_name text) returns setof gaia.discarded_job
 language sql stable as $$
-    select subsystem, key, type, fingerprint, cause, kind, code, host, message, attempt, worker, at
+    select subsystem, key, type, fingerprint, cause, kind, code, host, message, attempt, worker, at, created_at
     from (select *, cause as name from gaia.discarded_job union all select *, fingerprint from gaia.discarded_job) d
     where name = group_name
 $$;
@@ -143,14 +143,14 @@ begin
     elsif new.state = 'discarded' and error ->> 'kind' is distinct from 'resolved' then
         -- A job that has never run has called no host.
         the_host := case error ->> 'attempt' when '0' then '' else gaia.failure_host(new.payload, the_message) end;
-        insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker)
+        insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, host, message, attempt, worker, created_at)
         values (
             new.subsystem, new.key, the_type, gaia.fingerprint(the_type, the_code, the_host, coalesce(error ->> 'message', '')),
             coalesce(error ->> 'kind', ''), the_code, the_host, the_message,
-            coalesce((error ->> 'attempt')::integer, new.attempt), coalesce(error ->> 'worker', ''))
+            coalesce((error ->> 'attempt')::integer, new.attempt), coalesce(error ->> 'worker', ''), new.created_at)
         on conflict (subsystem, key) do update
         set type = excluded.type, fingerprint = excluded.fingerprint, kind = excluded.kind, code = excluded.code, host = excluded.host,
-            message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now();
+            message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now(), created_at = new.created_at;
     end if;
     return null;
 end $$;

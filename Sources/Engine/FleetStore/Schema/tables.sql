@@ -173,8 +173,11 @@ create table gaia.job (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
+-- The order of a search: see search.sql. The condition always holds. It keeps other statements from using this index.
+create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
 -- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
-create index job_subject on gaia.job (subject) where subject is not null;
+create index job_subject on gaia.job (subject text_pattern_ops, created_at, hashtextextended(key, hashtext(subsystem)))
+    where subject is not null;
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
 -- With this condition, no statement about one run can use it.
 create index job_run_recent on gaia.job (created_at, run) where run <> '';
@@ -259,8 +262,11 @@ create table gaia.discarded_job (
     attempt integer not null,
     worker text not null,
     at timestamptz not null default now(),
+    -- The job's, for searches.
+    created_at timestamptz not null default now(),
     primary key (subsystem, key)
 );
+create index discarded_job_created on gaia.discarded_job (created_at, hashtextextended(key, hashtext(subsystem)));
 create index discarded_job_cause on gaia.discarded_job (cause, at);
 create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
 

@@ -138,68 +138,6 @@ package struct FindJobs: FleetOperation {
     }
 }
 
-/// One step of a ``JobSearch``.
-package struct ListJobs: FleetOperation {
-    package struct Answer: Codable, Sendable {
-        package let jobs: [Summary]
-        /// The value of `after` that continues the search. Nil at its end.
-        package let next: String?
-    }
-
-    /// Some members of ``JobRecord/document``.
-    package struct Summary: Codable, Sendable {
-        package let subsystem, key, type, state: String
-        package let wait, subject: String?
-        package let attempt: Int
-        package let createdAt: String
-
-        enum CodingKeys: String, CodingKey {
-            case subsystem, key, type, state, wait, subject, attempt
-            case createdAt = "created_at"
-        }
-    }
-
-    package static let endpoint = Endpoint(
-        .get, "/v1/jobs", needs: .grant(.view), members: ["key", "type", "subject", "run", "state", "after"])
-    private static let searchTime: Duration = .milliseconds(100)
-    let key, type, subject, run, state: String?
-    package var after: String?
-
-    package init(key: String?, type: String?, subject: String?, run: String? = nil, state: String?) {
-        (self.key, self.type, self.subject, self.run, self.state) = (key, type, subject, run, state)
-    }
-
-    package func run(in context: OperationContext) async throws -> Answer {
-        let states = JobState.allCases.map(\.rawValue) + JobSearch.waits
-        guard states.contains(state ?? "blocked") else {
-            throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
-        }
-        guard ![key, type, subject, run, after].contains(where: { $0?.utf8.contains(0) == true }) else {
-            throw Problem.badRequest("a filter cannot contain a NUL character")
-        }
-        let search = JobSearch(
-            key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "",
-            state: state.flatMap { JobState(rawValue: $0) },
-            wait: JobSearch.waits.first { $0 == state })
-        let found: JobSearch.Answer
-        do {
-            found = try await context.store.search(search, after: after, within: Self.searchTime)
-        } catch  where DatabaseFault.isData(error) || error is InvalidRunCursor {
-            throw Problem.badRequest("'after' must be the 'next' of the same search")
-        }
-        let hidden = Set(found.jobs.map(\.type)).filter(context.hides)
-        // A match would tell the subject of a hidden job.
-        let jobs = found.jobs.filter { search.subject.isEmpty || !hidden.contains($0.type) }.map { job in
-            let waits = JobState(rawValue: job.state) == nil
-            return Summary(
-                subsystem: job.identity.subsystem, key: job.identity.key, type: job.type,
-                state: waits ? JobState.scheduled.rawValue : job.state, wait: waits ? job.state : nil,
-                subject: hidden.contains(job.type) ? nil : job.subject, attempt: job.attempt, createdAt: job.createdAt)
-        }
-        return Answer(jobs: jobs, next: found.next)
-    }
-}
-
 package struct CancelJob: FleetOperation {
     package struct Answer: Codable, Sendable {
         package let subsystem, key: String

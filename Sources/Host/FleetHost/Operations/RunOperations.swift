@@ -71,7 +71,7 @@ package struct ListRuns: FleetOperation {
         do {
             let list = try await context.store.runs(prefix: prefix ?? "", after: after)
             return Answer(runs: list.runs.map(RunView.init), next: list.next)
-        } catch is InvalidRunCursor {
+        } catch is InvalidCursor {
             throw Problem.badRequest("'after' must be the 'next' of the same search")
         }
     }

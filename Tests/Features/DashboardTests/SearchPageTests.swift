@@ -1,0 +1,43 @@
+import FleetStore
+import FleetTestKit
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("The dashboard: search", .serialized, .timeLimit(.minutes(30)))
+struct SearchPageTests {
+    @Test("An operator finds the jobs of a customer in Chromium: the newest first, with their total")
+    func customer() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
+            try await web.fleet.store.pool.script(
+                """
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, created_at, subject)
+                select 'test', 'order-' || n || '.', 'test.work.v1', case when n % 10 = 0 then 'cancelled' else 'succeeded' end, 1, '{}',
+                    '', now(), now() - (n - 0.5) * interval '1 hour', case when n <= 60 then 'acme' when n <= 70 then 'acme-eu' else 'bolt' end
+                from generate_series(1, 90) n order by md5(n::text)
+                """)
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.open("/jobs", showing: "90 jobs")
+                try await visitor.fill("subject", "acm")
+                try await visitor.click("Search")
+                try await visitor.sees("70 jobs", in: "#total")
+                try await visitor.sees("order-1.", in: "tbody tr:first-child")
+                try await visitor.sees("order-50.", in: "tbody tr:last-child")
+                try await visitor.click("Older")
+                try await visitor.sees("order-51.", in: "tbody tr:first-child")
+                try await visitor.sees("order-70.", in: "tbody tr:last-child")
+                try await visitor.sees("70 jobs", in: "#total")
+
+                try await visitor.open("/jobs?subject=acme&exact=true&type=test&state=cancelled", showing: "6 jobs")
+                try await visitor.fill("from", "45h")
+                try await visitor.fill("until", "15h")
+                try await visitor.click("Search")
+                try await visitor.sees("3 jobs", in: "#total")
+                try await visitor.sees("order-20.", in: "tbody tr:first-child")
+            }
+            let answer = try await web.get("/v1/jobs?subject=acme-&limit=1")
+            #expect(answer.text.contains("order-61.") && answer.text.contains(#""total":10"#), "\(answer)")
+            #expect(try await web.get("/v1/jobs?from=soon").isProblem(400, "an age"))
+        }
+    }
+}
