@@ -30,7 +30,8 @@ struct JobSearchTests {
                 (JobFilter(subject: "c_4", isExact: true), "subject = 'c_4'"),
                 (JobFilter(run: "large"), "run = 'large'"), (JobFilter(run: "small"), "run = 'small'"),
                 (JobFilter(key: "k-17"), "key like 'k-17%'"), (JobFilter(state: "running"), "false"),
-                (JobFilter(state: "discarded"), "state = 'discarded'"), (JobFilter(state: "indeterminate"), "key = 'k-5'"),
+                (JobFilter(state: "discarded"), "state = 'discarded'"),
+                (JobFilter(state: "indeterminate"), "key = 'k-5'"),
                 (JobFilter(type: "b.do.v1", from: from, until: until), "subsystem = 'b' and \(range)"),
                 (JobFilter(subject: "big", from: from, until: until), "subject = 'big' and \(range)"),
             ]
@@ -41,9 +42,9 @@ struct JobSearchTests {
                         matching: filter, oldestFirst: oldestFirst, after: cursor, atMost: 700, within: .zero)
                     (found, cursor) = (found + page.jobs, page.next)
                 } while cursor != nil
-                let expected = try await ledger.pool.query("select key from gaia.job where \(condition)").map {
-                    try $0.get(0, as: String.self)
-                }
+                let sql = "select key from gaia.job where \(condition)"
+                let rows = try await ledger.pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql))
+                let expected = try rows.map { try $0.get(0, as: String.self) }
                 #expect(found.map(\.identity.key).sorted() == expected.sorted(), "\(filter)")
                 let times = found.map(\.createdAt)
                 #expect(times == times.sorted { oldestFirst ? $0 < $1 : $0 > $1 }, "\(filter)")
@@ -78,9 +79,12 @@ struct JobSearchTests {
     @Test("A filter reads its own fields, and refuses wrong ones")
     func fields() throws {
         let filter = try JobFilter(fields: ["subject": "acme", "state": "discarded", "from": "2026-01-31 08:00"])
-        #expect(filter.description == "discarded jobs whose subject starts with 'acme', created from 2026-01-31T08:00:00Z")
+        #expect(
+            filter.description == "discarded jobs whose subject starts with 'acme', created from 2026-01-31T08:00:00Z")
         #expect(try JobFilter(fields: filter.fields) == filter)
-        let wrong = [["state": "failed"], ["from": "soon"], ["from": "1h", "until": "2h"], ["exact": "true"], ["cause": "x"]]
+        let wrong = [
+            ["state": "failed"], ["from": "soon"], ["from": "1h", "until": "2h"], ["exact": "true"], ["cause": "x"],
+        ]
         for fields in wrong { #expect(throws: InvalidJobFilter.self) { try JobFilter(fields: fields) } }
     }
 }

@@ -23,7 +23,7 @@ struct SearchPageTests {
                 try await visitor.sees("70 jobs", in: "#total")
                 try await visitor.sees("order-1.", in: "tbody tr:first-child")
                 try await visitor.sees("order-50.", in: "tbody tr:last-child")
-                try await visitor.click("Older")
+                try await visitor.value("$('[rel=next]').click()")
                 try await visitor.sees("order-51.", in: "tbody tr:first-child")
                 try await visitor.sees("order-70.", in: "tbody tr:last-child")
                 try await visitor.sees("70 jobs", in: "#total")

@@ -27,7 +27,8 @@ $$;
 create or replace function gaia.job_lookups(filter jsonb, subject_test text) returns setof text
 language sql stable as $$
     select query from (values
-        (filter ->> 'run' <> '', format('select subsystem, key from gaia.job where run = %L', filter ->> 'run')),
+        -- If the planner knew the name, it could choose the index job_run_recent.
+        (filter ->> 'run' <> '', format('select subsystem, key from gaia.job where run = (select %L::text)', filter ->> 'run')),
         (filter ->> 'cause' <> '', format('select subsystem, key from gaia.discarded_with(%L)', filter ->> 'cause')),
         (subject_test is not null, 'select subsystem, key from gaia.job where ' || subject_test),
         (filter ->> 'state' = 'discarded', 'select subsystem, key from gaia.discarded_job'),
@@ -60,7 +61,7 @@ language plpgsql stable set enable_seqscan = off set enable_bitmapscan = off set
 declare
     few_jobs constant integer := 5000;
     few_subjects constant integer := 64;
-    step_max constant integer := 8000;
+    step_max constant integer := 4000;
     step integer := 1000;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
 
@@ -168,8 +169,8 @@ begin
         if filter ->> 'run' <> '' then
             -- Skips the time in which the run has no jobs.
             execute format(
-                'select created_at from gaia.job where run = $1 and created_at %s $2 order by run using %s, created_at %s limit 1',
-                case when is_ascending then '>=' else '<=' end, case when is_ascending then '~<~' else '~>~' end, direction)
+                'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
+                case when is_ascending then '>=' else '<=' end, direction)
             into one using filter ->> 'run', at_time;
             if one.created_at is null then
                 at_time := null;
@@ -185,9 +186,9 @@ begin
                 (select jsonb_agg(m %s) from (
                     select created_at, gaia.microseconds(created_at) as micros, hash, subsystem, key, type, attempt,
                         coalesce(case when not_before is not null then gaia.wait_of(subsystem, key, not_before) end, state) as state,
-                        case when %s then subject end as subject
+                        case when %4$s then subject end as subject
                     from (select * from seen where matches %3$s limit $5) f) m) as page
-            from (select) one left join (select created_at, hash from seen order by created_at %s, hash %5$s limit 1) l on true',
+            from (select) one left join (select created_at, hash from seen order by created_at %5$s, hash %5$s limit 1) l on true',
             test, source, ordering, shows_subject, case when is_ascending then 'desc' else 'asc' end)
         into one using at_time, at_hash, end_time, step, at_most - jsonb_array_length(page);
         counted := counted + one.matches;
@@ -203,6 +204,7 @@ begin
         m.subsystem, m.key, m.type, m.state, m.attempt, m.subject
     from (select) o
     left join rows from (jsonb_to_recordset(page) as (
-        micros bigint, hash bigint, subsystem text, key text, type text, state text, attempt integer, subject text)) with ordinality m on true
+        micros bigint, hash bigint, subsystem text, key text, type text, state text, attempt integer, subject text))
+        with ordinality m on true
     order by m.ordinality;
 end $$;

@@ -67,7 +67,9 @@ extension DashboardPages {
             ["Subject", "Subsystem", "#Waiting", "#Oldest", "#Running", "#Weight"], rows,
             empty: "No subject that you can see has jobs."
         ) { row in
-            let (jobs, search) = (row.jobs, address("/jobs", ["type": row.subsystem, "subject": row.jobs.subject]))
+            let (jobs, search) = (
+                row.jobs, address("/jobs", ["type": row.subsystem, "subject": row.jobs.subject, "exact": "true"])
+            )
             return [
                 jobs.subject.isEmpty ? "(none)" : "<a href='\(search)'>\(jobs.subject, max: 255)</a>",
                 "\(row.subsystem)",
