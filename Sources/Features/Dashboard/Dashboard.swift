@@ -111,6 +111,9 @@ struct DashboardPages: PageBuilder {
     let dashboard: Dashboard
 
     var operations: OperationContext {
-        OperationContext(settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
+        var operations = OperationContext(
+            settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
+        operations.pages = settings
+        return operations
     }
 }

@@ -113,6 +113,79 @@ struct BulkActionTests {
         }
     }
 
+    @Test("A replayed on_failure job waits for the job before it, and is not needed if that succeeds")
+    func cleanup() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            func judge() async throws {
+                let term = try await store.beginTerm(name: "d")
+                while try await store.followWakes(atMost: 100, term: term).followed > 0 {}
+            }
+            _ = try await ledger.worker()
+            try await store.playAttempt("charge", [:], then: .broken)
+            try await ledger.pool.script(
+                #"select gaia.enqueue_after('[{"job": "test/charge", "on_failure": true}]', 'test.do.v1', '{}', 'refund')"#)
+            try await judge()
+            try await ledger.end("key = 'refund'", as: "discarded")
+            try await store.playAttempt("later", [:], then: .broken)
+            let id = try await ledger.start(.replay, JobFilter())
+            for key in ["charge", "later"] {
+                try await ledger.lead()
+                #expect(try await ledger.keys("queued") == [key])
+                try await ledger.end("key = '\(key)'", as: "succeeded")
+                try await judge()
+            }
+            try await ledger.lead()
+            #expect(try await ledger.keys("cancelled") == ["refund"])
+            #expect(try await ledger.progress(id) == "done 3+0/3")
+        }
+    }
+
+    @Test("A replay keeps the order of a group whose jobs have steps, and takes a child before its caller")
+    func order() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let call = StepWrite.call(document: #"{"type": "test.do.v1", "payload": {}, "key": "child"}"#)
+            try await ledger.store.playAttempt("first", ["call": call], then: .suspend)
+            try await ledger.add(1, to: "second")
+            try await ledger.pool.script("update gaia.job set group_name = 'g' where key <> 'child'")
+            for key in ["second-1", "child", "first"] { try await ledger.end("key = '\(key)'", as: "discarded") }
+            _ = try await ledger.count(.replay, JobFilter())
+            #expect(try await ledger.lines("select key from gaia.bulk_job order by place") == ["child", "first", "second-1"])
+        }
+    }
+
+    @Test("The retry of a run restores the order of a group that a bulk action has cancelled")
+    func retriedRun() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.seedBacklog("b", "c", "a", group: "order")
+            try await ledger.pool.script("update gaia.job set run = 'r'")
+            _ = try await ledger.start(.cancel, JobFilter(run: "r"))
+            try await ledger.lead()
+            #expect(try await ledger.store.retryRun("r").retried == 3)
+            #expect(try await ledger.lines("select key from gaia.scheduled_job order by due_at") == ["b", "c", "a"])
+        }
+    }
+
+    @Test("A restore stops a replay, whose jobs may have run since the backup, and not a cancel", arguments: [false, true])
+    func restore(isNoticed: Bool) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.checkTimeline()
+            try await ledger.add(2, to: "acme")
+            try await ledger.end("key = 'acme-1'", as: "discarded")
+            let (replay, cancel) = try await (ledger.start(.replay, JobFilter()), ledger.start(.cancel, JobFilter()))
+            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            if isNoticed { try await ledger.store.checkTimeline() }
+            try await ledger.lead()
+            #expect(try await ledger.progress(replay) == "stopped 0+0/1")
+            #expect(try await ledger.progress(cancel) == "done 1+0/1")
+
+            try await ledger.store.checkTimeline()
+            let again = try await ledger.start(.replay, JobFilter())
+            try await ledger.lead()
+            #expect(try await ledger.progress(again) == "running 1+0/1")
+        }
+    }
+
     @Test("The leader finishes a count, old counts expire, and an erasure removes the filter")
     func upkeep() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

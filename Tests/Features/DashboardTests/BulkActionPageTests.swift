@@ -77,6 +77,18 @@ struct BulkActionPageTests {
             for status in [200, 409] { #expect(try await send("POST", "/\(id)/start", "{}").status == status) }
             try await eventually("its end") { try await web.fleet.store.bulkAction(id)?.state == .done }
             #expect(try await web.fleet.job("k-2")?.state == "cancelled")
+
+            // Pages hide a hidden subject also from those who can read it.
+            let admin = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token)
+            #expect(try await !admin.get("/bulk?id=\(id)").text.contains("acme"))
+            #expect(try await admin.get("/jobs?subject=acme").text.contains("No jobs found"))
+            #expect(try await admin.post("/bulk-count", "again=\(id)").status == 404)
+
+            let blind = try await web.addToken("cy", "operate")
+            let second = try await send("POST", "", #"{"verb": "cancel", "filter": {"key": "k-"}}"#, blind)
+            let other = try #require(second.json["id"]?.string, "\(second)")
+            try await eventually("the count") { try await web.fleet.store.bulkAction(other)?.state == .ready }
+            #expect(try await web.fleet.store.bulkAction(other)?.leftAlone == ["cancelled": 2])
         }
     }
 }

@@ -22,13 +22,28 @@ language sql stable as $$
     end
 $$;
 
+-- When the first of the jobs of groups was enqueued that have failed with this child, directly or through other calls.
+create or replace function gaia.grouped_caller_time(the_subsystem text, the_key text) returns timestamptz
+language sql stable as $$
+    with recursive caller (subsystem, key, at) as (
+        select the_subsystem, the_key, null::timestamptz
+        union
+        select j.* from caller c,
+            lateral (select * from gaia.step where child_key = c.key and child_subsystem = c.subsystem offset 0) s,
+            lateral (
+                select subsystem, key, case when group_name is not null then created_at end from gaia.job
+                where subsystem = s.subsystem and key = s.key and state = 'discarded' offset 0) j)
+    select min(at) from (select at from caller limit 100) c
+$$;
+
 -- The order of an action. A job is cancelled before the jobs whose end would let it start. A child is replayed before its caller,
 -- which has failed after it, and the jobs of a group as they were enqueued.
 create or replace function gaia.bulk_place(verb text, j gaia.job) returns bigint[]
 language sql stable as $$
     select case
         when verb <> 'cancel' then array[
-            gaia.microseconds(case when j.group_name is not null and j.steps = 0 then j.created_at else j.finished_at end),
+            gaia.microseconds(least(j.finished_at, case when j.group_name is not null then j.created_at end,
+                case when j.is_called then gaia.grouped_caller_time(j.subsystem, j.key) end)),
             gaia.microseconds(j.finished_at)]
         when j.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
@@ -83,16 +98,17 @@ begin
     where id = a.id;
 end $$;
 
--- What a replay makes of a job of its wave: 'passed', 'failed', 'busy', or 'blocked' if it cannot run before an operator acts.
+-- What a replay makes of a job of its wave: 'passed', 'failed', 'busy', or 'unknown' if it shows nothing about the cause.
 create or replace function gaia.wave_verdict(a gaia.bulk_action, j gaia.job) returns text
 language sql stable as $$
     select case
         when j.state = 'succeeded' then 'passed'
+        when j.state = 'cancelled' and j.errors -> -1 ->> 'code' in ('not-needed', 'erased') then 'unknown'
         when j.finished_at is not null then 'failed'
         -- Until a job has passed, one failed attempt shows that the cause is not fixed. Later, some of many attempts fail by chance.
         when j.state = 'retrying' and (a.passed = 0 or a.continues) then 'failed'
         -- It can be behind a job that a later wave replays.
-        when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'blocked'
+        when j.state = 'queued' and j.group_name is not null and gaia.progress_of(j.subsystem, j.key) = 'stopped' then 'unknown'
         -- A step can wait for days.
         when j.state = 'scheduled' and (
             select wait = 'sleeping' and j.not_before > now() + '1 minute' or wait is not null and j.replayed_at < now() - interval '1 minute'
@@ -125,6 +141,14 @@ begin
         return false;
     end if;
     old := a;
+    -- The database has gone back in time, so jobs that look discarded may have been replayed, and have had their effect.
+    if a.verb = 'replay' and (gaia.may_have_ended(~(1::bigint << 63))
+        or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > a.changed_at)) then
+        update gaia.bulk_action set state = 'stopped', changed_at = now() where id = a.id;
+        insert into gaia.operator_action (actor, verb, target, outcome)
+        values ('dispatcher', 'stop bulk action', a.id, 'Stopped after a failover or a restore. Its other jobs may have run already.');
+        return false;
+    end if;
     select coalesce(array_agg(job order by n) filter (where verdict = 'busy'), '{}'),
         array_agg(job order by n) filter (where verdict = 'failed'), a.passed + count(*) filter (where verdict = 'passed')
     into a.wave, failed, a.passed
@@ -155,6 +179,10 @@ begin
             if coalesce(j.replayed_at, j.created_at) is distinct from one.since or gaia.bulk_objection(a, j) is not null then
                 a.skipped := a.skipped + 1;
             else
+                if a.verb = 'cancel' and j.run is not null and j.group_name is not null then
+                    update gaia.job set group_position = (select position from gaia.backlog where key = j.key and subsystem = j.subsystem)
+                    where subsystem = j.subsystem and key = j.key;
+                end if;
                 if a.verb = 'cancel' and not gaia.cancel_at_once(j.subsystem, j.key, a.reason) then
                     held := held || (j.subsystem || '/' || j.group_name);
                     continue;
@@ -176,6 +204,9 @@ begin
         delete from gaia.bulk_job where ctid = any (rows_done);
         if a.verb = 'replay' and keys <> '{}' then
             perform gaia.run_again(subsystems, keys, 'run again by an operator, with the bulk action ' || a.id);
+            -- A clean-up job must not run beside the jobs before it, nor undo the work of one that has succeeded after all.
+            perform gaia.wait_again(array_agg(s), array_agg(k)) from unnest(subsystems, keys) n (s, k)
+            where (select finished_at is null from gaia.job where subsystem = s and key = k);
             a.wave := array(select s || '/' || k from unnest(subsystems, keys) n (s, k));
             a.waves := a.waves + 1;
         elsif a.changed + a.skipped = a.jobs then
@@ -214,7 +245,8 @@ begin
     get diagnostics deleted = row_count;
     if deleted < rows_max then
         delete from gaia.bulk_action where id = ended and state = 'abandoned';
-        update gaia.bulk_action set has_rows = false where id = ended;
+        -- The reason can name a person, and no erasure would find it here.
+        update gaia.bulk_action set has_rows = false, reason = default where id = ended;
     end if;
     return true;
 end $$;

@@ -94,7 +94,7 @@ create table gaia.job (
     group_name text,
     -- Whether the group goes on if this job fails for good.
     group_skips boolean not null default false,
-    -- Its position in the backlog when its run was cancelled. A retry of the run restores that order.
+    -- Its position in the backlog when its run or a bulk action cancelled it. A retry of the run restores that order.
     group_position bigint,
     -- The quiet time and the longest delay of a debounced job.
     debounce interval,

@@ -36,7 +36,11 @@ extension DashboardPages {
     func countBulkAction() async throws -> PageResponse {
         var request = CountBulkAction(self["verb"], filter: fields.filter { JobFilter.fieldNames.contains($0.key) })
         if !self["again"].isEmpty {
-            guard let filter = try await store.bulkAction(self["again"])?.filter else {
+            let old = try await ShowBulkAction(self["again"]).perform(in: operations)
+            // The new count would show a subject that the old one hides.
+            guard let filter = try await store.bulkAction(old.id)?.filter,
+                filter.subject.isEmpty || !old.types.contains(where: settings.hides)
+            else {
                 throw PageError("This count is no longer kept. Search for the jobs again.", status: 404)
             }
             request = CountBulkAction("cancel", filter: filter.fields, all: true)

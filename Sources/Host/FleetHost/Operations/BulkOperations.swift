@@ -126,8 +126,11 @@ package struct CountBulkAction: FleetOperation {
             throw Problem(.unprocessableContent, "a filter can have only \(names), and none of them can be empty")
         }
         if all == true, verb != .cancel { throw Problem(.unprocessableContent, "'all' is only for cancel; remove it") }
+        var filter = try context.filter(filter)
+        // As for a single job, an operator needs no grant to read it.
+        filter.access.seesAll = true
         let id = try await context.store.addBulkAction(
-            verb, on: try context.filter(filter), by: context.bulkActor, includesCleanup: all ?? false)
+            verb, on: filter, by: context.bulkActor, includesCleanup: all ?? false)
         return try await context.bulkAction(id)
     }
 }

@@ -87,6 +87,8 @@ package struct OperationContext: Sendable {
     private let broker: AMQPConfiguration?
     /// Only for requests to the API.
     var unfinished: UnfinishedJobs?
+    /// Only for pages. They hide their hidden types also from callers who can read them.
+    package var pages: PageSettings?
 
     package init(settings: FleetConfiguration, store: FleetStore, caller: Caller?, amqp: AMQPConfiguration? = nil) {
         (self.settings, self.store, self.caller, broker) = (settings, store, caller, amqp)
@@ -111,6 +113,7 @@ package struct OperationContext: Sendable {
 
     /// Whether the caller must not see the payloads, outputs and error messages of others' jobs of a type or a subsystem.
     package func hides(_ type: String) -> Bool {
+        if let pages { return pages.hides(type) }
         guard let caller, confinedUser != nil || !caller.has(Grant("read", type)) else { return false }
         // The process has checked these settings when it started.
         guard let pages = try? settings.settings(PageSettings.self) else { return true }

@@ -60,8 +60,9 @@ extension OperationContext {
         do { filter = try JobFilter(fields: fields) } catch { throw Problem.badRequest(error.description) }
         guard let caller else { return filter }
         let hidden =
-            try settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
-        filter.access.readable = caller.scopes(of: "read")
+            try pages?.hiddenTypes
+            ?? settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
+        filter.access.readable = pages == nil ? caller.scopes(of: "read") : []
         filter.access.user = confinedUser
         filter.access.internalTypes = settings.features.all.flatMap(\.internalTypes)
         filter.access.seesAll = has(.view)
