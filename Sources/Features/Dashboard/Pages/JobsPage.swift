@@ -29,6 +29,7 @@ extension DashboardPages {
         let notes: HTML = """
             \(with: page.searchedTo, { "Jobs created before \(HTML.time($0)) were not searched yet." })
             \(if: !filter.cause.isEmpty || filter.state == "discarded", "Jobs that were dropped or resolved are left out.")
+            \(if: !filter.subject.isEmpty && !settings.hiddenTypes.isEmpty, "A search by subject leaves out hidden types.")
             Not searched: jobs that are still only in a queue, and jobs that retention has deleted.
             """
         return WebPage(
