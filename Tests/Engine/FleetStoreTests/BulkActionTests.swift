@@ -124,7 +124,8 @@ struct BulkActionTests {
             _ = try await ledger.worker()
             try await store.playAttempt("charge", [:], then: .broken)
             try await ledger.pool.script(
-                #"select gaia.enqueue_after('[{"job": "test/charge", "on_failure": true}]', 'test.do.v1', '{}', 'refund')"#)
+                #"select gaia.enqueue_after('[{"job": "test/charge", "on_failure": true}]', 'test.do.v1', '{}', 'refund')"#
+            )
             try await judge()
             try await ledger.end("key = 'refund'", as: "discarded")
             try await store.playAttempt("later", [:], then: .broken)
@@ -150,7 +151,10 @@ struct BulkActionTests {
             try await ledger.pool.script("update gaia.job set group_name = 'g' where key <> 'child'")
             for key in ["second-1", "child", "first"] { try await ledger.end("key = '\(key)'", as: "discarded") }
             _ = try await ledger.count(.replay, JobFilter())
-            #expect(try await ledger.lines("select key from gaia.bulk_job order by place") == ["child", "first", "second-1"])
+            #expect(
+                try await ledger.lines("select key from gaia.bulk_job order by place") == [
+                    "child", "first", "second-1",
+                ])
         }
     }
 
@@ -166,7 +170,9 @@ struct BulkActionTests {
         }
     }
 
-    @Test("A restore stops a replay, whose jobs may have run since the backup, and not a cancel", arguments: [false, true])
+    @Test(
+        "A restore stops a replay, whose jobs may have run since the backup, and not a cancel",
+        arguments: [false, true])
     func restore(isNoticed: Bool) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.checkTimeline()
