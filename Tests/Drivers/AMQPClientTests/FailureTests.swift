@@ -302,6 +302,11 @@ import Testing
     @Test func `a session survives refused calls`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             try await AMQPSession.withConnection(configuration) { session in
+                func waitForMessages(_ count: Int) async throws {
+                    try await eventually("\(count) ready messages") {
+                        try await session.queueStatus("q")?.messages == count
+                    }
+                }
                 #expect(try await session.queueStatus("missing") == nil)
                 await #expect {
                     _ = try await session.get("missing")
@@ -320,15 +325,17 @@ import Testing
                 // A refusal requeues the fetched message, and its tag becomes invalid.
                 #expect(try await session.queueStatus("missing") == nil)
                 await #expect(throws: AMQPError.self) { try await session.acknowledge(first.tag) }
+                // The queue learns of the closed channel after the client does.
+                try await waitForMessages(3)
                 let again = try #require(try await session.get("q"))
                 #expect(again.properties.messageID == "1")
                 #expect(again.redelivered)
                 try await session.acknowledge(again.tag)
                 let second = try #require(try await session.get("q"))
                 try await session.reject(second.tag, requeue: false)
-                #expect(try await session.queueStatus("q")?.messages == 1)
+                try await waitForMessages(1)
                 try await session.purge("q")
-                #expect(try await session.queueStatus("q")?.messages == 0)
+                try await waitForMessages(0)
                 try await session.deleteQueue("q")
                 try await session.deleteExchange("never-was")
             }

@@ -131,7 +131,7 @@ import Testing
             } throws: {
                 ($0 as? AMQPError)?.kind == .undecodable
             }
-            #expect(try await status("dead", configuration)?.messages == 1)
+            try await eventually("the message to return") { try await status("dead", configuration)?.messages == 1 }
         }
     }
 }

@@ -124,7 +124,7 @@ import Testing
                 }
                 #expect(seen == 100)
             }
-            #expect(try await status("q", configuration)?.messages == 1)
+            try await eventually("one ready message") { try await status("q", configuration)?.messages == 1 }
         }
     }
 
@@ -191,7 +191,7 @@ import Testing
                     consumer.acknowledge((taken + rest).map(\.tag))
                 }
             }
-            #expect(try await status("q", configuration)?.messages == 1)
+            try await eventually("one ready message") { try await status("q", configuration)?.messages == 1 }
         }
     }
 
