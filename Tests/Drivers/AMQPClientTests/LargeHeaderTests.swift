@@ -1,4 +1,5 @@
 import AMQPClient
+import TestSupport
 import Testing
 
 /// RabbitMQ accepts headers that fill a frame, and adds more when it dead-letters the message.
