@@ -3,7 +3,7 @@
 import concurrent.futures, http.client, json, os, socket, sys, time, urllib.request, uuid
 
 def handle(job, log):  # Your code. Nothing interrupts it. A long job must send progress, and stop if the response says so.
-    log(f"greeting in attempt {job['attempt']}")  # Lines are sent with each heartbeat, and with the outcome.
+    log(f"greeting in attempt {job['attempt']}")  # Lines are sent each second, and with the outcome.
     return {"greeting": f"Hello, {job['payload']['name']}!"}
 
 def post(path, **body):  # Repeats a request until it is answered. Returns {} if the lease or the job is lost.
@@ -18,8 +18,7 @@ def post(path, **body):  # Repeats a request until it is answered. Returns {} if
             print("trying again:", error, file=sys.stderr)
             time.sleep(1)
 
-def send(verb, **body):
-    return post(f"/{me['worker']}/{verb}", epoch=me["epoch"], **body)
+def send(verb, **body): return post(f"/{me['worker']}/{verb}", epoch=me["epoch"], **body)
 
 schema = {"type": "object", "required": ["name"], "properties": {"name": {"type": "string"}}}
 types = [{"name": "demo.greet.v1", "summary": "Greets a person.", "schema": schema}]  # It gets no other jobs.
@@ -29,12 +28,13 @@ while (status := send("renew").get("status")) != "draining":
     if not status:  # The lease has ended.
         me = post("", **profile, previous=me["worker"])
     for job in send("claim?wait=5", request=str(uuid.uuid4())).get("jobs", []):
-        claim = {"id": job["id"], "token": job["token"], "log": [], "log_offset": 0}
-        work = threads.submit(handle, job, claim["log"].append)
-        while not concurrent.futures.wait([work], timeout=me["heartbeat_ms"] / 1000).done:
+        claim, lines = {"id": job["id"], "token": job["token"], "log_offset": 0}, []
+        work = threads.submit(handle, job, lambda text: lines.append(str(text)[:2000]))
+        while not concurrent.futures.wait([work], timeout=0 if lines[100:] else min(1, me["heartbeat_ms"] / 1000)).done or lines[100:]:
             send("renew")
-            if (new := claim["log"][:]) and send("progress", jobs=[{**claim, "log": new}]):
-                claim["log_offset"], claim["log"][:len(new)] = claim["log_offset"] + len(new), []
+            if new := lines[:100]:  # More might not fit into a request.
+                send("progress", jobs=[{**claim, "log": new}])
+                claim["log_offset"], lines[:len(new)] = claim["log_offset"] + len(new), []
         outcome = {"kind": "permanent", "message": repr(error)} if (error := work.exception()) else {"output": work.result()}
-        send("fail" if error else "complete", jobs=[{**claim, **outcome}])  # Leave out "kind" if another attempt can help.
+        send("fail" if error else "complete", jobs=[{**claim, **outcome, "log": lines}])  # Without "kind", it is retried.
 send("leave")

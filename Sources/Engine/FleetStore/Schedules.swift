@@ -59,7 +59,7 @@ package struct CronRecord: Sendable {
     package let paused: Bool
     /// Why the leader has paused it.
     package let fault: String?
-    package let nextAt: String
+    package let createdAt, nextAt: String
     package let lastAt: String?
     /// The job that its due tick waits for, as `SUBSYSTEM/KEY`.
     package let waitsFor: String?
@@ -88,6 +88,7 @@ package struct CronRecord: Sendable {
         deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
         (paused, fault, waitsFor) = try (row.get("paused"), row.get("fault"), row.get("waits_for"))
         nextAt = try row.get("next_at", as: PostgresTimestamp.self).iso8601
+        createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
         lastAt = try row.get("last_at", as: PostgresTimestamp?.self)?.iso8601
         isOverdue = try row.get("late_seconds", as: Double.self) >= CronProblem.overdueAfter / .seconds(1)
         skipped = Int(try row.get("skipped", as: Int64.self))

@@ -42,11 +42,11 @@ package struct Alarm: Sendable, Equatable {
     package var place: String
     /// How many jobs it is about. Within a level, larger alarms come first.
     var size = 0
-    /// A part of the text that comes from the jobs of this type or subsystem, such as a host.
+    /// Set if a part of the text comes from the jobs of a type or subsystem, such as a host.
     var content: Content?
 
     struct Content: Equatable {
-        let text, type: String
+        let type, textWithout: String
     }
 
     package init(
@@ -63,7 +63,7 @@ package struct Alarm: Sendable, Equatable {
     /// The text for a reader from whom some types are hidden.
     package func text(hiding isHidden: (String) -> Bool) -> String {
         guard let content, isHidden(content.type) else { return text }
-        return text.replacing(content.text, with: "(hidden)", maxReplacements: 1)
+        return content.textWithout
     }
 }
 
@@ -241,12 +241,12 @@ struct AlarmRules {
             !$0.host.isEmpty && $0.lastHour >= AlarmThresholds.failuresMany && seen.insert([$0.type, $0.host]).inserted
         }
         return causes.prefix(AlarmThresholds.namesMax).map { cause in
+            let rest = "have failed: \(Format.jobs(cause.lastHour)) were discarded with \(cause.code) in the last hour."
             var alarm = Alarm(
-                .warning,
-                "Calls to \(cause.host) have failed: \(Format.jobs(cause.lastHour)) were discarded with \(cause.code) in the last hour.",
+                .warning, "Calls to \(cause.host) \(rest)",
                 command: "to see the messages: gaia dead list d-\(cause.name)",
                 link: .init("Show the cause", "/failure", ["group": cause.name]), size: cause.lastHour)
-            alarm.content = .init(text: cause.host, type: cause.type)
+            alarm.content = .init(type: cause.type, textWithout: "Calls to (hidden) \(rest)")
             return alarm
         }
     }
@@ -279,10 +279,12 @@ struct AlarmRules {
             }
         }
         return order.map { kind, subsystem, notice in
-            var alarm = Alarm(.warning, "\(Format.list(places[kind] ?? [])), \(subsystem): \(notice)", link: .workers)
+            let place = "\(Format.list(places[kind] ?? [])), \(subsystem)"
+            var alarm = Alarm(.warning, "\(place): \(notice)", link: .workers)
             if notice != SubsystemNotice.sharedUser {
                 alarm.link = .init("Show \(subsystem)", "/type", ["name": subsystem])
-                (alarm.size, alarm.content) = (AlarmThresholds.failuresMany, .init(text: notice, type: subsystem))
+                alarm.size = AlarmThresholds.failuresMany
+                alarm.content = .init(type: subsystem, textWithout: "\(place): (hidden)")
             }
             return alarm
         }

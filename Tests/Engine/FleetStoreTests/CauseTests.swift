@@ -122,6 +122,29 @@ struct CauseTests {
         }
     }
 
+    @Test("An erasure takes a person's jobs out of their causes, and leaves neither their hosts nor their messages")
+    func erasure() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await discard(ledger, "k", 4, host: "a.example", "no room")
+            _ = try await store.foldCauses()
+            try await ledger.pool.script(
+                """
+                select gaia.declare_people('test.do.v1', 'id', list => 'to');
+                update gaia.job set subject = 'ada' where key = 'k-1';
+                update gaia.job set payload = '{"to": [{"id": "ada"}, {"id": "bo"}]}' where key = 'k-2'
+                """)
+            _ = try await store.beginErasure(of: "ada", patience: testTimeout)
+            #expect(try await store.eraseJobs(of: "ada", patience: testTimeout).erased == 2)
+            for _ in 1...2 {
+                let groups = try await store.discardedGroups().map { "\($0.count) \($0.host) \($0.message)" }
+                #expect(groups == ["2 a.example no room", "1  (erased)"])
+                #expect(try await store.recentFailures().jobsByType == ["test.do.v1": 3])
+                _ = try await store.foldCauses()
+            }
+        }
+    }
+
     @Test("An indeterminate job is no longer counted when its person is erased")
     func erased() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

@@ -54,13 +54,15 @@ struct HistoryTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker()
             _ = try await ledger.complete("bad", try await ledger.own("bad", by: worker), .discard(Self.failure))
+            let unsure = try await ledger.own("unsure", by: worker)
+            _ = try await ledger.complete("unsure", unsure, .markIndeterminate(Self.failure))
             try await ledger.own("running", by: worker)
             try await ledger.pool.script(
                 """
                 insert into gaia.erased_person (hash) values (sha256('zoe'));
                 update gaia.job set subject = 'zoe', payload = payload
                 """)
-            #expect(try await Self.outcomes(ledger) == OutcomeCounts(discarded: 1, cancelled: 1))
+            #expect(try await Self.outcomes(ledger) == OutcomeCounts(discarded: 1, cancelled: 1, indeterminate: 1))
         }
     }
 

@@ -77,6 +77,24 @@ struct JobLogTests {
         }
     }
 
+    @Test("Retention deletes jobs with long logs in several rounds")
+    func retention() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let term = try await ledger.store.beginTerm(name: "d")
+            try await ledger.pool.script(
+                """
+                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, output)
+                select 'test', n, 'test.do.v1', 'succeeded', 1, '{}', 'x', now() - interval '30 days', 'null'
+                from generate_series(1, 300) n;
+                insert into gaia.job_log select subsystem, key, 9000, 1, 9000, now(), 1, 'info', 'last' from gaia.job
+                """)
+            for count in [250, 50] {
+                #expect(try await ledger.store.retain(pages: 0..<1_000, Retention(), term: term).removed == count)
+            }
+            #expect(try await ledger.lines("select key from gaia.job_log").isEmpty)
+        }
+    }
+
     @Test("An erasure deletes the log of a running job, and stops its lines from the moment that it begins")
     func erasure() async throws {
         try await Ledger.with { ledger in

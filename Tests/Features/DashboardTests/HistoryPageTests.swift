@@ -107,6 +107,8 @@ struct HistoryPageTests {
                 try await visitor.open(
                     "/type?name=\(Self.type)&period=hour", showing: "No comparison with the hour before")
                 try await visitor.open("/type?name=test&period=week", showing: "test.steady.v1")
+                let failures = try await visitor.value("$('main [href^=\"/failures\"]').getAttribute('href')")
+                try await visitor.open(failures, showing: "Discarded jobs by cause")
                 #expect(try await visitor.value(figures("Outcomes")) == "200 0 0 0 0")
             }
         }

@@ -27,6 +27,8 @@ struct SchedulePageTests {
 
                 for number in 1...26 { _ = try await store.runSchedule("backup", id: "r\(number)") }
                 try await eventually("26 failures") { try await store.schedule(named: "backup")?.failures == 26 }
+                try await visitor.open("/", showing: "The schedule backup is failing: its last 26 runs did not succeed")
+                #expect(try await visitor.value("!!$('#alarms [href=\"/schedules?name=backup\"]')") == "true")
                 try await visitor.open("/schedules", showing: "26 of 26 failed")
                 try await visitor.sees("failing", in: "tbody .bad")
                 #expect(try await visitor.value("document.querySelectorAll('.marks .bad').length") == "10")
@@ -44,6 +46,24 @@ struct SchedulePageTests {
                 try await visitor.act("Run now", "was created")
                 try await visitor.sees("26 of 27 failed")
                 #expect(try await visitor.value("$('h1').textContent") == "backup")
+            }
+        }
+    }
+
+    @Test("Run now works for a schedule that was run, removed and added again before its first tick")
+    func addedAgain() async throws {
+        let settings = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
+        try await HTTPFleet.use(definitions: [Work.definition(Recorder())], settings: settings) { web in
+            try await Visitor.use(web.url) { visitor in
+                for _ in 1...2 {
+                    try await visitor.open("/schedules", showing: "There are no schedules")
+                    let form = ["schedule": "n", "every": "@yearly", "type": Work.type.name, "payload": #"{"text":"a"}"#]
+                    for (name, text) in form { try await visitor.fill(name, text) }
+                    try await visitor.act("Add", "The schedule was set")
+                    try await visitor.open("/schedules?name=n", showing: "It has not run yet")
+                    try await visitor.act("Run now", "was created")
+                    try await web.fleet.store.pool.script("delete from gaia.cron")
+                }
             }
         }
     }

@@ -34,6 +34,26 @@ struct WorkerExampleTests {
         }
     }
 
+    @Test("The Python worker survives a log that is larger than a request, and values that are not texts")
+    func flood() async throws {
+        let script = """
+            import sys
+            line = '    return {"greeting"'
+            exec(open(sys.argv[1]).read().replace(line, '    for n in range(3000): log([n, "x" * 3000])\\n' + line))
+            """
+        try await PullFleet.use { pull in
+            async let run = Program.run(
+                "/usr/bin/env", ["python3", "-c", script, "\(folder)/pull_worker.py"],
+                environment: ["GAIA_URL": pull.web.url, "GAIA_TOKEN": pull.secret], within: testTimeout)
+            try await pull.enqueue("k", payload: #"{"name": "Ada"}"#)
+            #expect(try await pull.fleet.mailbox.result(of: "k").outcome == "succeeded")
+            let lines = try await pull.store.log(of: JobIdentity(subsystem: "demo", key: "k"))
+            #expect(lines.map(\.number) == Array(1...200) + Array(2_702...3_001))
+            for session in try await pull.store.sessions() { try await pull.gaia("session", "drain", session.name) }
+            #expect(try await run.status.isSuccess)
+        }
+    }
+
     @Test("Three sessions do a lesson of ten tasks, and the example can run again")
     func lesson() async throws {
         try await PullFleet.use { pull in

@@ -31,6 +31,7 @@ revoke execute on function gaia.count_outcome from public;
 create or replace trigger job_counted after update on gaia.job
 for each row when (
     case when old.state = 'running' then new.state = 'retrying' or new.finished_at is not null and new.state <> 'succeeded'
+        when old.state = 'indeterminate' and new.state = 'cancelled' then new.errors -> -1 ->> 'code' is distinct from 'erased'
         else new.finished_at is not null and (old.finished_at is null or old.state = 'indeterminate' and new.state <> old.state) end)
 execute function gaia.count_outcome();
 create or replace trigger job_counted_new after insert on gaia.job

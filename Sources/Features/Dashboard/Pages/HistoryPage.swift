@@ -46,7 +46,7 @@ extension DashboardPages {
             """
         let links: HTML = """
             <a href='\(address("/jobs", ["type": name]))'>Jobs</a>\
-            <a href='\(address("/failures", ["type": name]))'>Failures by cause</a>
+            <a href='\(address("/failures", ["type": isType ? name : ""]))'>Failures by cause</a>
             """
         let title = name.isEmpty ? "All jobs" : name
         let types: HTML = isType ? "" : try await typeList(of: name, over: period)

@@ -120,7 +120,7 @@ extension DashboardPages {
 
     private func runButton(_ schedule: CronRecord, isPrimary: Bool = false) -> HTML {
         // The id changes with each job, so a form that is sent twice creates one job.
-        let id = "dashboard-\((schedule.lastAt ?? schedule.nextAt).filter(\.isNumber))"
+        let id = "dashboard-\((schedule.lastAt ?? schedule.createdAt).filter(\.isNumber))"
         return button("Run now", "run schedule", ["schedule": schedule.name, "run": id], isPrimary: isPrimary)
     }
 
