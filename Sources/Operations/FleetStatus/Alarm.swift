@@ -148,14 +148,16 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .warning, change.text,
-                    "jobs that have run since then can run again; enqueue missing jobs again", link: Alarm.Link("Show jobs", "/jobs")))
+                    "jobs that have run since then can run again; enqueue missing jobs again",
+                    link: Alarm.Link("Show jobs", "/jobs")))
         }
         if let lost = snapshot.ledger.content?.overview.lostMessages, lost > 0 {
             alarms.append(
                 Alarm(
                     .warning,
                     "The leader has recently found \(Format.jobs(lost)) without a message, and published \(lost == 1 ? "it" : "them") again.",
-                    "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again", link: .checks))
+                    "if the broker has lost a queue, jobs that no worker had received are lost: enqueue them again",
+                    link: .checks))
         }
         return alarms
     }
@@ -172,7 +174,8 @@ struct AlarmRules {
         guard overview.isReadOnly else { return nil }
         return Alarm(
             .bad, "The database is read-only: new connections of workers and dispatchers cannot write.",
-            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary", link: .checks)
+            "switch default_transaction_read_only off, or set database.url (GAIA_DATABASE_URL) to the primary",
+            link: .checks)
     }
 
     // MARK: Schedules
@@ -187,10 +190,12 @@ struct AlarmRules {
             let isOne = names.count == 1
             alarms.append(
                 Alarm(
-                    level, isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
+                    level,
+                    isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
                     advice, command: "see gaia cron show \(isOne ? first : "NAME")",
                     link: isOne
-                        ? .init("Show the schedule", "/schedules", ["name": first]) : .init("Show schedules", "/schedules"),
+                        ? .init("Show the schedule", "/schedules", ["name": first])
+                        : .init("Show schedules", "/schedules"),
                     size: problems.map(\.failures).reduce(0, +)))
         }
         let overdue = overview.schedules.filter { $0.overdueSeconds != nil }
@@ -203,7 +208,9 @@ struct AlarmRules {
             "correct it")
         let failing = overview.schedules.filter { $0.failures > 0 }
         let runs = failing.first.map { $0.failures == 1 ? "run" : "\(Format.count($0.failures)) runs" } ?? ""
-        add(.warning, failing, ("is failing: its last \(runs) did not succeed", "are failing: their last runs did not succeed"))
+        add(
+            .warning, failing,
+            ("is failing: its last \(runs) did not succeed", "are failing: their last runs did not succeed"))
         let waits = "waited for an earlier job for over an hour"
         add(.warning, overview.schedules.filter(\.isBehind), ("has \(waits)", "have \(waits)"))
         add(.warning, overview.schedules.filter(\.isSkipping), ("has skipped a tick", "have skipped ticks"))
@@ -328,7 +335,8 @@ struct AlarmRules {
             alarms.append(
                 Alarm(
                     .note, "\(isFleet ? "The whole fleet" : pause.scope) is paused\(reason).",
-                    command: "to resume: gaia resume \(isFleet ? "all" : pause.scope)", link: .init("Show pauses", "/types")))
+                    command: "to resume: gaia resume \(isFleet ? "all" : pause.scope)",
+                    link: .init("Show pauses", "/types")))
         }
         return alarms
     }

@@ -83,8 +83,9 @@ struct ExitPolicy {
     /// The end of the program's output, where most programs say why they failed.
     private static func excerpt(_ end: ProcessEnd) -> String {
         let words = end.error.bytes.isEmpty ? end.output.bytes : end.error.bytes
-        let text = String(decoding: words.suffix(300), as: UTF8.self).split(whereSeparator: \.isNewline)
-            .joined(separator: " ")
+        let lines = String(decoding: words.suffix(300), as: UTF8.self).split(whereSeparator: \.isNewline)
+        // A line that is cut starts at another letter for each job, so one reason would make many subgroups of failures.
+        let text = lines.dropFirst(words.count > 300 && lines.count > 1 ? 1 : 0).joined(separator: " ")
         return text.isEmpty ? "" : ": \(text)"
     }
 }

@@ -58,7 +58,9 @@ struct AlarmPageTests {
         }
     }
 
-    @Test("No page names the host of a hidden type, also if it is a part of another word", arguments: ["clinic.example", "all"])
+    @Test(
+        "No page names the host of a hidden type, also if it is a part of another word",
+        arguments: ["clinic.example", "all"])
     func hiddenHost(host: String) async throws {
         let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }
         try await HTTPFleet.use(definitions: [Self.definition], settings: settings) { web in
@@ -66,7 +68,9 @@ struct AlarmPageTests {
             let cause = try #require(try await web.fleet.store.discardedGroups().first)
             #expect(cause.host == host)
             let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("bo", "view"))
-            try await eventually("the alarm") { try await viewer.get("/").text.contains("Calls to (hidden) have failed") }
+            try await eventually("the alarm") {
+                try await viewer.get("/").text.contains("Calls to (hidden) have failed")
+            }
             for path in ["/", "/problems", "/failures", "/failure?group=\(cause.name)"] {
                 let page = try await viewer.get(path)
                 #expect(page.status == 200 && !page.text.contains("clinic"), "\(path)")

@@ -19,7 +19,9 @@ struct SchedulePageTests {
             let store = web.fleet.store
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/schedules", showing: "There are no schedules")
-                let form = ["schedule": "backup", "every": "0 0 1", "type": Work.type.name, "payload": #"{"text":"a"}"#]
+                let form = [
+                    "schedule": "backup", "every": "0 0 1", "type": Work.type.name, "payload": #"{"text":"a"}"#,
+                ]
                 for (name, text) in form { try await visitor.fill(name, text) }
                 try await visitor.dismiss(after: "Add", "The schedule is not valid")
                 try await visitor.fill("every", "@yearly")
@@ -57,7 +59,9 @@ struct SchedulePageTests {
             try await Visitor.use(web.url) { visitor in
                 for _ in 1...2 {
                     try await visitor.open("/schedules", showing: "There are no schedules")
-                    let form = ["schedule": "n", "every": "@yearly", "type": Work.type.name, "payload": #"{"text":"a"}"#]
+                    let form = [
+                        "schedule": "n", "every": "@yearly", "type": Work.type.name, "payload": #"{"text":"a"}"#,
+                    ]
                     for (name, text) in form { try await visitor.fill(name, text) }
                     try await visitor.act("Add", "The schedule was set")
                     try await visitor.open("/schedules?name=n", showing: "It has not run yet")

@@ -115,6 +115,15 @@ struct RunJobTests {
         }
     }
 
+    @Test("The message of a failure has whole lines of the output")
+    func excerpt() async throws {
+        try await ProcessFixture.use { fixture in
+            let script = shell("echo \(String(repeating: "word ", count: 100)); echo no order 17; exit 1")
+            let failure = try await fixture.failure(script)
+            #expect(failure.message == "the program exited with status 1: no order 17")
+        }
+    }
+
     @Test("The output has what the program wrote, its exit status and its usage")
     func output() async throws {
         try await ProcessFixture.use { fixture in
