@@ -6,7 +6,7 @@ package struct BulkAction: Sendable {
     package enum Verb: String, Codable, Sendable, CaseIterable { case replay, cancel, drop }
     package enum State: String, Codable, Sendable { case counting, ready, running, failed, done, stopped }
 
-    /// The most actions that run at the same time.
+    /// The most actions that run at the same time, and the most that one actor has counted and not started.
     package static let runningMax = 20
 
     package let id, actor, createdAt, changedAt: String
@@ -17,7 +17,7 @@ package struct BulkAction: Sendable {
     package let types: [String]
     package let states, leftAlone: [String: Int]
     package let isCut, continues: Bool
-    package let jobs, changed, skipped, failures, waves: Int
+    package let jobs, longerSubjects, downstream, changed, skipped, failures, waves: Int
     /// As `SUBSYSTEM/KEY`.
     package let wave: [String]
     package let failedJob: String?
@@ -43,6 +43,7 @@ package struct BulkAction: Sendable {
         (isCut, continues) = try (row.get("is_cut"), row.get("continues"))
         (jobs, changed, skipped) = try (row.get("jobs"), row.get("changed"), row.get("skipped"))
         (failures, waves) = try (row.get("failures"), row.get("waves"))
+        (longerSubjects, downstream) = try (row.get("longer_subjects"), row.get("downstream"))
     }
 }
 
@@ -59,6 +60,7 @@ extension FleetStore {
         let end = ContinuousClock.now + time
         let values: [PostgresValue] = [
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
+            .limit(BulkAction.runningMax),
         ]
         let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
         while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting {
@@ -71,8 +73,8 @@ extension FleetStore {
         guard var filter = action.filter else { return }
         filter.until = min(filter.until ?? .max, action.cutoff)
         // Among all jobs of a type, it would take long to count those that are left alone.
-        if action.verb != .cancel, [filter.key, filter.subject, filter.run, filter.state].allSatisfy(\.isEmpty) {
-            filter.state = JobState.discarded.rawValue
+        if [filter.key, filter.subject, filter.run, filter.state, filter.cause].allSatisfy(\.isEmpty) {
+            filter.state = action.verb == .cancel ? "open" : JobState.discarded.rawValue
         }
         // If there are too many, the action gets those that must come first.
         let found = try await jobs(

@@ -207,12 +207,8 @@ extension FleetStore {
     /// Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
     ///
     /// - Returns: how many.
-    package func dropDiscarded(
-        _ selection: DiscardedSelection, before time: PostgresTimestamp? = nil, atMost limit: Int? = nil
-    ) async throws -> Int {
-        try await pool.execute(
-            SQL.dropDiscarded, selection.arguments + [time.map { .timestamp($0) } ?? .null, .limit(limit)]
-        ).count
+    package func dropDiscarded(_ jobs: [JobIdentity]) async throws -> Int {
+        try await pool.execute(SQL.dropDiscarded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]).count
     }
 
     /// The fingerprints of causes, by the same rule as for discarded jobs. The texts come from messages and can contain U+0000,

@@ -73,6 +73,7 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         ]
         return parts.filter { !$0.isEmpty }.joined(separator: " ")
             + (times.isEmpty ? "" : ", created " + times.joined(separator: " and "))
+            + (!subject.isEmpty && access.hidesSubjects ? ", except those of hidden types" : "")
     }
 
     private static func text(_ microseconds: Int64) -> String {
@@ -103,12 +104,18 @@ package struct JobAccess: Codable, Sendable, Equatable {
     /// If set, ``readable`` holds only for jobs with this subject, and not for ``internalTypes``.
     package var user: String?
     package var internalTypes: [String] = []
+    /// The start of the keys that ``user`` has chosen. A search by key can leave it out.
+    package var keyPrefix: String?
     /// Whether the caller also sees the other jobs.
     package var seesAll = true
     /// Of the other jobs, these show no subject, and a search by subject does not find them.
     package var hidden: [String] = []
 
     package init() {}
+
+    fileprivate var hidesSubjects: Bool {
+        hidden.contains { name in !readable.contains { $0 == "*" || $0 == name || name.hasPrefix("\($0).") } }
+    }
 }
 
 package struct InvalidJobFilter: Error, CustomStringConvertible {

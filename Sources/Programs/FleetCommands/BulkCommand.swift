@@ -45,7 +45,7 @@ struct BulkCommand: AsyncParsableCommand {
         }
         if let job = action.waitsFor { lines.append("Wave \(action.waves) waits for \(job).") }
         if let job = action.failedJob { lines.append("The latest failure is \(job).") }
-        if action.state == .failed { lines.append("To go on past failures: gaia bulk continue \(action.id)") }
+        if action.state == .failed, action.changed + action.skipped < action.jobs { lines.append("To go on past failures: gaia bulk continue \(action.id)") }
         Terminal.print("\(action.id)  \(action.title): \(action.state.rawValue)")
         for line in lines { Terminal.print("  \(line)") }
     }
@@ -151,6 +151,22 @@ extension FleetConfiguration {
         throw ProcessFailure(.unavailable, "no dispatcher goes on with the count; check gaia status")
     }
 
+    /// Counts the jobs of a cause, for `gaia dead`.
+    func count(_ verb: String, cause: String) async throws -> BulkView {
+        let counted = try await count(CountBulkAction(verb, filter: ["cause": cause]))
+        if counted.jobs > 0 { return counted }
+        let rest = counted.leftAlone.isEmpty ? "to see all: gaia dead list" : "see: gaia bulk show \(counted.id)"
+        throw ProcessFailure(.notFound, "there is no job to \(verb) in 'd-\(cause)'; \(rest)")
+    }
+
+    /// Starts an action and waits for its success. It goes on if this process ends.
+    func complete(_ counted: BulkView, patience: Duration) async throws -> BulkView {
+        let action = try await follow(perform(StartBulkAction(counted.id)), while: .running, patience: patience)
+        try action.requireSuccess()
+        if action.isCut { Terminal.error("gaia: more jobs match than one action takes; repeat the command") }
+        return action
+    }
+
     /// Returns when the action has left the state, or has not got further for `patience`.
     func follow(_ action: BulkView, while state: BulkAction.State, patience: Duration? = nil) async throws -> BulkView {
         var (action, since) = (action, ContinuousClock.now)
@@ -169,7 +185,7 @@ extension FleetConfiguration {
 extension BulkView {
     func requireSuccess() throws {
         if let failedJob {
-            let rest = state == .failed ? ", so the rest was not replayed" : ""
+            let rest = state == .failed && changed + skipped < jobs ? ", so the rest was not replayed" : ""
             throw ProcessFailure(.workFailed, "\(failedJob) failed again\(rest); see: gaia bulk show \(id)")
         }
         guard state != .done else { return }

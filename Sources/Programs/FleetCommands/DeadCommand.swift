@@ -147,7 +147,8 @@ struct DeadCommand: AsyncParsableCommand {
                 let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
                 let loaded = try settings.load()
                 if case .jobs(let cause) = DeadTarget(target), change.isNone, from == nil, canary == 1 {
-                    return try await replay(cause: cause, loaded)
+                    let action = try await loaded.complete(loaded.count("replay", cause: cause), patience: within)
+                    return Terminal.print("\(Format.jobs(action.changed)) replayed")
                 }
                 if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
                     return try await replay(change, through: remote, loaded)
@@ -177,10 +178,23 @@ struct DeadCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await report {
-                try await DeadSession.use(settings.load()) { [target, yes] session in
+                let loaded = try settings.load()
+                if case .jobs(let cause) = DeadTarget(target) { return try await drop(cause: cause, loaded) }
+                try await DeadSession.use(loaded) { [target, yes] session in
                     try await session.drop(DeadTarget(target), isConfirmed: yes)
                 }
             }
+        }
+
+        private func drop(cause: String, _ loaded: FleetConfiguration) async throws {
+            let counted = try await loaded.count("drop", cause: cause)
+            let others = counted.downstream == 0 ? "" : ", and cancel at least \(Format.jobs(counted.downstream)) downstream"
+            guard yes else {
+                return Terminal.print(
+                    "this would remove \(Format.jobs(counted.jobs)) from the list\(others); to do it, add --yes")
+            }
+            let action = try await loaded.complete(counted, patience: .seconds(60))
+            Terminal.print("\(Format.jobs(action.changed)) removed from the list; dropped jobs stay in the ledger as discarded")
         }
     }
 }

@@ -211,19 +211,6 @@ extension DeadSession {
 }
 
 extension DeadCommand.Replay {
-    /// The dispatcher runs the waves, so they go on if this process ends.
-    func replay(cause: String, _ loaded: FleetConfiguration) async throws {
-        let counted = try await loaded.count(CountBulkAction("replay", filter: ["cause": cause]))
-        guard counted.jobs > 0 else {
-            let rest = counted.leftAlone.isEmpty ? "to see all: gaia dead list" : "see: gaia bulk show \(counted.id)"
-            throw ProcessFailure(.notFound, "there is no job to replay in '\(target)'; \(rest)")
-        }
-        let started = try await loaded.perform(StartBulkAction(counted.id))
-        let action = try await loaded.follow(started, while: .running, patience: within)
-        try action.requireSuccess()
-        Terminal.print("\(Format.jobs(action.changed)) replayed")
-    }
-
     /// Messages can be reached only through the broker.
     func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
         if case .jobs = DeadTarget(target) {

@@ -138,8 +138,9 @@ struct DeadSession: Sendable {
 
     // MARK: Dropping
 
+    /// Drops messages, or the jobs with a key.
     func drop(_ target: DeadTarget, isConfirmed: Bool) async throws {
-        let jobs = try await jobs(target, atMost: 100_000, withPayloads: false).map(\.identity)
+        let jobs = try await jobs(target, atMost: Self.messagesMax, withPayloads: false).map(\.identity)
         let messages = jobs.isEmpty ? try await found(target).map(\.message) : []
         let ofMessages = messages.compactMap(\.identity)
         // If the ledger has a job with the key of a message, others wait for that job.
@@ -157,10 +158,7 @@ struct DeadSession: Sendable {
                 try await DeadLetters.drop(messages, broker, store)
                 Terminal.print("\(messageCount) deleted")
             } else {
-                var count = 0
-                for selection in selections(target) where count == 0 {
-                    count = try await store.dropDiscarded(selection)
-                }
+                let count = try await store.dropDiscarded(jobs)
                 Terminal.print(
                     "\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
             }

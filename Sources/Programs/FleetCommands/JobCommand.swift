@@ -49,7 +49,10 @@ struct JobCommand: AsyncParsableCommand {
                     total = JobCount(jobs: max(answer.total, jobs.count), isExact: answer.isTotalExact)
                 } while next != nil && jobs.count < limit
                 if next == nil, after == nil { total = JobCount(jobs: jobs.count) }
-                if json { return Terminal.print(try Terminal.json(jobs)) }
+                if json {
+                    if let next { Terminal.error("gaia: there can be more; add --after \(next)") }
+                    return Terminal.print(try Terminal.json(jobs))
+                }
                 if jobs.isEmpty { return Terminal.print("no jobs found") }
                 let rows = jobs.map {
                     [

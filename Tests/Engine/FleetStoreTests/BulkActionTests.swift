@@ -113,6 +113,38 @@ struct BulkActionTests {
         }
     }
 
+    @Test("A count tells how many jobs have a longer subject, and how many others would be cancelled")
+    func reach() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            _ = try await ledger.worker()
+            try await ledger.add(2, to: "c1")
+            try await ledger.add(3, to: "c10")
+            try await ledger.pool.script(
+                """
+                select gaia.enqueue_after('["test/c1-1", "test/c1-2"]', 'test.do.v1', '{}', 'own');
+                update gaia.job set subject = 'c1' where key = 'own';
+                select gaia.enqueue_after('["test/own"]', 'test.do.v1', '{}', 'report');
+                select gaia.enqueue_after('["test/report"]', 'test.do.v1', '{}', 'mail');
+                """)
+            for (isExact, expected) in [(false, [6, 3, 2]), (true, [3, 0, 2])] {
+                let id = try await ledger.count(.cancel, JobFilter(subject: "c1", isExact: isExact))
+                let action = try #require(try await ledger.store.bulkAction(id))
+                #expect([action.jobs, action.longerSubjects, action.downstream] == expected)
+            }
+        }
+    }
+
+    @Test("A cancel of a whole type does not count the jobs that have ended, which can be millions")
+    func wholeType() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(5, to: "acme")
+            try await ledger.end("key in ('acme-1', 'acme-2')", as: "succeeded")
+            try await ledger.end("key = 'acme-3'", as: "indeterminate")
+            let action = try await ledger.store.bulkAction(ledger.count(.cancel, JobFilter(type: "test")))
+            #expect(action?.states == ["scheduled": 2] && action?.leftAlone == ["indeterminate": 1])
+        }
+    }
+
     @Test("A replayed on_failure job waits for the job before it, and is not needed if that succeeds")
     func cleanup() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
@@ -199,7 +231,7 @@ struct BulkActionTests {
             try await ledger.add(3, to: "mina")
             try await ledger.end("true", as: "discarded")
             var ids: [String] = []
-            for _ in 1...6 {
+            for _ in 0...BulkAction.runningMax {
                 ids.append(
                     try await store.addBulkAction(.drop, on: JobFilter(subject: "mina"), by: "ada", within: .zero))
             }

@@ -104,7 +104,7 @@ struct DependencyTests {
             for cause in causes { #expect(try await ledger.reviewed("1-\(cause)") == "waiting") }
 
             _ = try await ledger.store.cancel(Ledger.identity("cancelled"), reason: "no")
-            _ = try await ledger.store.dropDiscarded(.job(key: "dropped", subsystem: "test"))
+            _ = try await ledger.store.dropDiscarded([Ledger.identity("dropped")])
             _ = try await ledger.store.resolve(Ledger.identity("resolved"), as: .discarded, reason: "")
             try await ledger.pool.script("update gaia.dependency set since = now() - interval '169 hours'")
             for cause in causes {

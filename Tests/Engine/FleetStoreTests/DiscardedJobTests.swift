@@ -79,7 +79,7 @@ struct DiscardedJobTests {
             #expect(try await ledger.store.resolve(Ledger.identity("decided"), as: .discarded, reason: "") == nil)
             #expect(try await ledger.store.discardedGroups().isEmpty)
             for key in ["old", "dropped"] { try await discard(ledger, key, by: worker, key) }
-            #expect(try await ledger.store.dropDiscarded(.job(key: "dropped", subsystem: "test")) == 1)
+            #expect(try await ledger.store.dropDiscarded([Ledger.identity("dropped")]) == 1)
             #expect(try await ledger.store.discardedGroups().map(\.message) == ["old"])
             #expect(try await ledger.record("dropped").state == "discarded")
             try await ledger.pool.script("update gaia.job set finished_at = now() - interval '31 days'")

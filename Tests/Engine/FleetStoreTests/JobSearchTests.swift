@@ -66,12 +66,19 @@ struct JobSearchTests {
             var filter = JobFilter(subject: "big")
             (filter.access.readable, filter.access.hidden) = ([], ["a"])
             #expect(try await store.count(filter, within: .seconds(600)) == JobCount(jobs: 3_000))
+            #expect(filter.description.hasSuffix("except those of hidden types"))
             (filter.subject, filter.key) = ("", "k-18000")
             #expect(try await store.jobs(matching: filter).jobs.map(\.subject) == [nil])
             filter.access.seesAll = false
             #expect(try await store.count(filter) == JobCount())
             (filter.key, filter.access.readable, filter.access.user) = ("", ["a"], "c_4")
             #expect(try await store.count(filter) == JobCount(jobs: 12))
+            // With this subject, the search reads the index of keys.
+            (filter.access.readable, filter.access.user, filter.access.keyPrefix) = (["*"], "big", "k-")
+            for key in ["1799", "k-1799"] {
+                filter.key = key
+                #expect(try await store.count(filter, within: .seconds(600)) == JobCount(jobs: 3))
+            }
             await #expect(throws: InvalidCursor.self) { try await store.jobs(matching: JobFilter(), after: "1/x") }
         }
     }

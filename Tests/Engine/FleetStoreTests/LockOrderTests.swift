@@ -137,7 +137,7 @@ struct LockOrderTests {
                 _ = try await store.republish(Ledger.identity(names[0]))
                 try await store.noteMessages(of: names.map(Ledger.identity), for: .seconds(1))
             case 3: _ = try await store.replay(names.map { (Ledger.identity($0), nil) })
-            case 4: _ = try await store.dropDiscarded(.job(key: names[0], subsystem: nil))
+            case 4: _ = try await store.dropDiscarded(names.map { Ledger.identity($0) })
             case 5:
                 _ = try await store.retain(
                     pages: 0..<10_000, Retention(succeededHours: 0, discardedHours: 0), term: term)

@@ -28,6 +28,11 @@ struct SearchPageTests {
                 try await visitor.sees("order-70.", in: "tbody tr:last-child")
                 try await visitor.sees("70 jobs", in: "#total")
 
+                // The link of a job leads to its own customer only.
+                try await visitor.open("/job?id=test/order-1.", showing: "acme")
+                try await visitor.value("$('a[href*=subject]').click()")
+                try await visitor.sees("60 jobs", in: "#total")
+
                 try await visitor.open("/jobs?subject=acme&exact=true&type=test&state=cancelled", showing: "6 jobs")
                 try await visitor.fill("from", "45h")
                 try await visitor.fill("until", "15h")

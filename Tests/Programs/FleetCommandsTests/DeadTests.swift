@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetStore
 import FleetTestKit
 import Foundation
 import TestSupport
@@ -131,6 +132,22 @@ struct DeadTests {
             #expect(try await gaia(fleet, "replay", group.group).status == 66)
             #expect(try await gaia(fleet, "replay", "k-1").status == 66)
             #expect(target.requests.count == 22)
+        }
+    }
+
+    @Test("A group is dropped by a bulk action, and only with --yes")
+    func dropGroup() async throws {
+        try await use(answer: { _ in 404 }) { fleet, target in
+            try await fleet.enqueue(["a", "b"].map { call(target, $0) })
+            for key in ["a", "b"] { _ = try await fleet.mailbox.reply(key) }
+            let first = try await Program.run(
+                try Program.gaia, ["job", "list", "--limit", "1", "--json"], environment: fleet.place.environment)
+            #expect(first.output.contains("add --after"))
+            let group = try #require(try await groups(fleet).first).group
+            #expect(try await gaia(fleet, "drop", group).output.contains("would remove 2 jobs"))
+            #expect(try await gaia(fleet, "drop", group, "--yes").output.contains("2 jobs removed"))
+            #expect(try await fleet.store.bulkActions(ended: 5).map(\.changed) == [2])
+            #expect(try await gaia(fleet, "drop", group, "--yes").status == 66)
         }
     }
 

@@ -1,12 +1,13 @@
 -- Bulk actions. The rules are in Schema/bulk.sql.
 
 -- name: bulkAdd
--- An actor has at most five actions that have not started: a further one replaces the oldest.
--- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs
+-- If the actor has too many actions that have not started, it replaces the oldest.
+-- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs, $5 the most such actions
 with replaced as (
     update gaia.bulk_action set state = 'abandoned'
     where state in ('counting', 'ready') and id in (
-        select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = $3 order by created_at desc offset 4)
+        select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = $3
+        order by created_at desc offset $5::int8 - 1)
 )
 insert into gaia.bulk_action (verb, filter, actor, includes_cleanup) values ($1, $2::text::jsonb, $3, $4)
 returning id;

@@ -167,14 +167,9 @@ limit $5;
 
 -- name: dropDiscarded
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
--- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most or null
+-- $1 subsystems, $2 keys
 with named as materialized (
-    select subsystem, key
-    from gaia.discarded_job
-    where ($1::text is null or $1 in (cause, fingerprint)) and ($2::text is null or subsystem = $2)
-      and ($3::text is null or key = $3) and ($4::timestamptz is null or at < $4)
-    order by at
-    limit $5::int8
+    select * from unnest($1::text[], $2::text[]) as u (subsystem, key)
 ), locked as materialized (
     select from named n
     join gaia.job j on j.subsystem = n.subsystem and j.key = n.key

@@ -58,11 +58,24 @@ language sql immutable as $$
     select counts || coalesce(jsonb_object_agg(key, value::bigint + coalesce((counts ->> key)::bigint, 0)), '{}') from jsonb_each_text(more)
 $$;
 
+-- The number of other jobs that cannot run unless these jobs succeed, directly or through others. Jobs are written as SUBSYSTEM/KEY.
+create or replace function gaia.count_downstream(jobs text[], at_most integer) returns bigint
+language sql stable as $$
+    with recursive reached (job) as (
+        select unnest(jobs)
+        union
+        select d.job from reached n, lateral (
+            select subsystem || '/' || key as job from gaia.open_dependency
+            where upstream_subsystem || '/' || upstream_key = n.job and not always offset 0) d)
+    select count(*) from (select from reached offset (select count(distinct job) from unnest(jobs) job) limit at_most) r
+$$;
+
 -- Adds the matches that the search has found from `the_cursor` on. `next_cursor` is null at its end. A repeat changes nothing.
 create or replace function gaia.bulk_count(the_id text, the_cursor text, next_cursor text, subsystems text[], keys text[]) returns void
 language plpgsql as $$
 declare
     jobs_max constant integer := 1000000;
+    followed_max constant integer := 10000;
     a gaia.bulk_action;
 begin
     select * into a from gaia.bulk_action where id = the_id and state = 'counting' and search_cursor = the_cursor for update;
@@ -71,8 +84,8 @@ begin
     end if;
     with matched as materialized (
         select j.* from unnest(subsystems, keys) n (subsystem, key), lateral (
-            select subsystem, key, type, state, coalesce(replayed_at, created_at) as since, gaia.bulk_objection(a, j) as objection,
-                gaia.bulk_place(a.verb, j) as place
+            select subsystem, key, type, state, subject, coalesce(replayed_at, created_at) as since,
+                gaia.bulk_objection(a, j) as objection, gaia.bulk_place(a.verb, j) as place
             from gaia.job j where subsystem = n.subsystem and key = n.key offset 0) j
     ), taken as materialized (
         select * from matched where objection is null limit jobs_max - a.jobs
@@ -80,13 +93,18 @@ begin
         insert into gaia.bulk_job select a.id, place, subsystem, key, since from taken on conflict do nothing
     )
     select a.jobs + (select count(*) from taken), a.jobs + (select count(*) from matched where objection is null) > jobs_max,
+        a.longer_subjects + (select count(*) from taken where subject <> nullif(a.filter ->> 'subject', '')),
         array(select unnest(a.types) union select type from taken order by 1),
         gaia.add_counts(a.states, (select jsonb_object_agg(state, n) from (select state, count(*) n from taken group by 1) s)),
         gaia.add_counts(a.left_alone, (
             select jsonb_object_agg(objection, n) from (select objection, count(*) n from matched where objection is not null group by 1) s))
-    into a.jobs, a.is_cut, a.types, a.states, a.left_alone;
+    into a.jobs, a.is_cut, a.longer_subjects, a.types, a.states, a.left_alone;
     if next_cursor is null or a.is_cut then
         a.state := 'ready';
+        if a.verb <> 'replay' and a.jobs <= followed_max then
+            a.downstream := gaia.count_downstream(
+                array(select subsystem || '/' || key from gaia.bulk_job where action = a.id), followed_max);
+        end if;
         -- Somebody can search for a person who is erased already.
         if gaia.erased_among(array[a.filter ->> 'subject']) <> '{}' then
             a.filter := null;
@@ -94,6 +112,7 @@ begin
     end if;
     update gaia.bulk_action
     set (state, filter, jobs, is_cut, types, states, left_alone) = (a.state, a.filter, a.jobs, a.is_cut, a.types, a.states, a.left_alone),
+        longer_subjects = a.longer_subjects, downstream = a.downstream,
         search_cursor = case a.state when 'counting' then next_cursor else '' end, changed_at = now()
     where id = a.id;
 end $$;

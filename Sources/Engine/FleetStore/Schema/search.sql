@@ -40,12 +40,13 @@ language sql stable as $$
     ) l (applies, query)
     where applies
     union all
-    select format(
+    select string_agg(format(
         'select j.* from gaia.job_subsystem s, lateral (
             select subsystem, key from gaia.job where subsystem = s.name and key between %L and %L offset 0) j
-        where %L in ('''', s.name)', filter ->> 'key', last, split_part(filter ->> 'type', '.', 1))
-    from gaia.end_of_keys(filter ->> 'key') last
-    where filter ->> 'key' <> '' and last is not null
+        where %L in ('''', s.name)', start, last, split_part(filter ->> 'type', '.', 1)), ' union all ')
+    from unnest(array[filter ->> 'key', (filter -> 'access' ->> 'keyPrefix') || (filter ->> 'key')]) start, gaia.end_of_keys(start) last
+    where filter ->> 'key' <> '' and start is not null
+    having bool_and(last is not null)
 $$;
 
 -- Returns the first matches after the place (after_time, after_hash), or one row without a job. Each row also tells how many matches
@@ -113,10 +114,15 @@ begin
         '(%s or not gaia.names_job(%L, type, subsystem))', is_readable, array(select jsonb_array_elements_text(access -> 'hidden')));
     select coalesce(string_agg(format(condition, filter ->> name), ' and '), 'true') into test
     from (values
-        ('key', 'starts_with(key, %L)'), ('type', '%L in (type, subsystem)'), ('run', 'run = %L'),
+        ('key', case when access ->> 'keyPrefix' is null then 'starts_with(key, %L)'
+            else format('(starts_with(key, %%1$L) or starts_with(key, %L || %%1$L))', access ->> 'keyPrefix') end),
+        ('type', '%L in (type, subsystem)'), ('run', 'run = %L'),
         ('subject', case when (filter -> 'isExact')::boolean then 'subject = %L' else 'starts_with(subject, %L)' end),
         ('state', case when filter ->> 'state' in ('waiting', 'blocked', 'sleeping', 'awaiting-signal', 'awaiting-call')
-            then 'not_before is not null and gaia.wait_of(subsystem, key, not_before) = %L' else 'state = %L' end)
+            then 'not_before is not null and gaia.wait_of(subsystem, key, not_before) = %L'
+            -- Only for a bulk cancel.
+            when filter ->> 'state' = 'open' then 'state not in (''succeeded'', ''discarded'', ''cancelled'')'
+            else 'state = %L' end)
     ) c (name, condition)
     where filter ->> name <> '';
     test := concat_ws(' and ', test,

@@ -581,6 +581,9 @@ create table gaia.bulk_action (
     types text[] not null default '{}',
     states jsonb not null default '{}',
     left_alone jsonb not null default '{}',
+    -- The jobs whose subject is longer than that of the filter, and at least how many other jobs a cancel or a drop would cancel.
+    longer_subjects bigint not null default 0,
+    downstream bigint not null default 0,
     -- Whether there were more jobs than one action takes.
     is_cut boolean not null default false,
     -- The message of cancelled jobs.

@@ -37,10 +37,7 @@ extension DashboardPages {
         var request = CountBulkAction(self["verb"], filter: fields.filter { JobFilter.fieldNames.contains($0.key) })
         if !self["again"].isEmpty {
             let old = try await ShowBulkAction(self["again"]).perform(in: operations)
-            // The new count would show a subject that the old one hides.
-            guard let filter = try await store.bulkAction(old.id)?.filter,
-                filter.subject.isEmpty || !old.types.contains(where: settings.hides)
-            else {
+            guard let filter = try await store.bulkAction(old.id)?.filter, canShow(filter, of: old) else {
                 throw PageError("This count is no longer kept. Search for the jobs again.", status: 404)
             }
             request = CountBulkAction("cancel", filter: filter.fields, all: true)
@@ -50,10 +47,15 @@ extension DashboardPages {
         return try await context.show(question(action))
     }
 
+    /// False if a link or a new count would show a subject that the action hides.
+    private func canShow(_ filter: JobFilter, of action: BulkView) -> Bool {
+        filter.subject.isEmpty || !action.types.contains(where: settings.hides)
+    }
+
     /// The script shows it in a dialog.
     private func question(_ action: BulkView) async throws -> WebPage {
         let filter = try await store.bulkAction(action.id)?.filter
-        let back = address("/jobs", filter?.subject.isEmpty == true ? filter?.fields ?? [:] : [:])
+        let back = address("/jobs", filter.flatMap { canShow($0, of: action) ? $0.fields : nil } ?? [:])
         let canStart = isOperator && action.jobs > 0
         let options: HTML = """
             <label>The most jobs to replay<input type='number' name='limit' min='1' placeholder='all'></label>

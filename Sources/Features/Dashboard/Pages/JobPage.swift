@@ -91,8 +91,8 @@ extension DashboardPages {
 
     private func details(_ record: JobRecord) -> HTML {
         func text(_ value: String?) -> HTML? { value.map { "\($0, max: 400)" } }
-        func search(_ name: String, _ value: String?) -> HTML? {
-            value.map { "<a href='\(address("/jobs", [name: $0]))'>\($0, max: 400)</a>" }
+        let subject: HTML? = record.subject.map {
+            "<a href='\(address("/jobs", ["subject": $0, "exact": "true"]))'>\($0, max: 400)</a>"
         }
         func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
         let priority = (record.isUrgent ? ["urgent"] : []) + (record.priority == 0 ? [] : [String(record.priority)])
@@ -100,7 +100,7 @@ extension DashboardPages {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
         let facts: [(name: String, value: HTML?)] = [
-            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(search("subject", record.subject))),
+            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(subject)),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)),
             ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),
@@ -245,7 +245,7 @@ extension DashboardPages {
             question:
                 "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled."
         ) {
-            try await store.dropDiscarded(.job(key: job.key, subsystem: job.subsystem)) > 0
+            try await store.dropDiscarded([job]) > 0
                 ? "The job was removed from the failures." : "The job was no longer among the failures."
         }
     }

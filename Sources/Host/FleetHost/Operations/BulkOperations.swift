@@ -14,12 +14,13 @@ package struct BulkView: Codable, Sendable {
     package let types: [String]
     package let states, leftAlone: [String: Int]
     package let isCut, pastFailures: Bool
-    package let jobs, changed, skipped, failures, waves, waiting: Int
+    package let jobs, longerSubjects, downstream, changed, skipped, failures, waves, waiting: Int
     /// As `SUBSYSTEM/KEY`: one of the ``waiting`` jobs of the wave, and the latest job that failed again.
     package let waitsFor, failedJob: String?
 
     enum CodingKeys: String, CodingKey {
-        case id, actor, verb, state, filter, types, states, jobs, changed, skipped, failures, waves, waiting
+        case id, actor, verb, state, filter, types, states, jobs, downstream, changed, skipped, failures, waves, waiting
+        case longerSubjects = "longer_subjects"
         case createdAt = "created_at"
         case changedAt = "changed_at"
         case leftAlone = "left_alone"
@@ -36,6 +37,7 @@ package struct BulkView: Codable, Sendable {
         (pastFailures, waves, failedJob, changedAt) = (
             action.continues, action.waves, action.failedJob, action.changedAt
         )
+        (longerSubjects, downstream) = (action.longerSubjects, action.downstream)
         let wave = action.state == .running ? action.wave : []
         (waiting, waitsFor) = (wave.count, wave.first)
         var shown = action.filter
@@ -57,21 +59,26 @@ package struct BulkView: Codable, Sendable {
                 .map { "\(Format.count($0.value)) \(words[$0.key] ?? $0.key)" }.joined(separator: ", ")
         }
         let more = types.count > 5 ? " and \(types.count - 5) more" : ""
-        return [
+        let lines: [String?] = [
             "Filter: \(filter).",
             states.isEmpty ? nil : "Counted: \(list(states)), of \(types.prefix(5).joined(separator: ", "))\(more).",
+            longerSubjects == 0 ? nil : "This includes \(Format.jobs(longerSubjects)) with a longer subject.",
             leftAlone.isEmpty ? nil : "Left alone: \(list(leftAlone)).",
+            downstream == 0 ? nil : "Acting on all of them also cancels at least \(Format.jobs(downstream)) downstream.",
             isCut ? "More jobs match than one action takes. Repeat it for the rest." : nil,
-        ].compactMap(\.self)
+        ]
+        return lines.compactMap(\.self)
     }
 
     /// What a start does, in sentences.
     package var effect: String {
         switch verb {
         case .replay:
-            "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone."
+            "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone. "
+                + "A retrying job runs again by itself, an indeterminate one must be resolved, and a cancelled one stays cancelled."
         case .cancel:
-            "Waiting jobs never run, and running jobs are told to stop. Jobs that arrive later are left alone, "
+            "Waiting jobs never run, and running jobs are told to stop. Jobs that wait for their success are cancelled too. "
+                + "You cannot replay a cancelled job. Jobs that arrive later are left alone, "
                 + "and so are jobs that are still only in the broker's queue."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
@@ -92,7 +99,8 @@ extension OperationContext {
         guard id.utf8.count <= 100, !id.utf8.contains(0), let action = try await store.bulkAction(id) else {
             throw Problem(
                 .notFound,
-                "there is no bulk action '\(id.prefix(100))'; a count is kept for an hour, so count the jobs again")
+                "there is no bulk action '\(id.prefix(100))'; only your latest \(BulkAction.runningMax) counts are kept, "
+                    + "for an hour, so count the jobs again")
         }
         return BulkView(action, in: self)
     }

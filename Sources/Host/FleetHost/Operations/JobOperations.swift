@@ -64,6 +64,7 @@ extension OperationContext {
             ?? settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
         filter.access.readable = pages == nil ? caller.scopes(of: "read") : []
         filter.access.user = confinedUser
+        filter.access.keyPrefix = confinedUser == nil ? nil : ownKey("")
         filter.access.internalTypes = settings.features.all.flatMap(\.internalTypes)
         filter.access.seesAll = has(.view)
         filter.access.hidden = hidden.map { $0 == "all" ? "*" : $0 }
