@@ -132,7 +132,8 @@ extension FleetStore {
         if names.isEmpty { return [] }
         return try await pool.execute(SQL.discardedGroups, [.textArray(names)]).map { row in
             let hours = Dictionary(
-                zip(try row.get("ages", as: [Int64].self), try row.get("counts", as: [Int64].self)), uniquingKeysWith: +)
+                zip(try row.get("ages", as: [Int64].self), try row.get("counts", as: [Int64].self)), uniquingKeysWith: +
+            )
             return try DiscardedGroup(
                 name: row.get("name"), type: row.get("type"), kind: row.get("kind"), code: row.get("code"),
                 host: row.get("host"), message: row.get("message"), count: row.get("jobs"),
@@ -208,7 +209,8 @@ extension FleetStore {
     ///
     /// - Returns: how many.
     package func dropDiscarded(_ jobs: [JobIdentity]) async throws -> Int {
-        try await pool.execute(SQL.dropDiscarded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))]).count
+        try await pool.execute(SQL.dropDiscarded, [.textArray(jobs.map(\.subsystem)), .textArray(jobs.map(\.key))])
+            .count
     }
 
     /// The fingerprints of causes, by the same rule as for discarded jobs. The texts come from messages and can contain U+0000,

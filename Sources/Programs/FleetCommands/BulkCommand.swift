@@ -45,7 +45,9 @@ struct BulkCommand: AsyncParsableCommand {
         }
         if let job = action.waitsFor { lines.append("Wave \(action.waves) waits for \(job).") }
         if let job = action.failedJob { lines.append("The latest failure is \(job).") }
-        if action.state == .failed, action.changed + action.skipped < action.jobs { lines.append("To go on past failures: gaia bulk continue \(action.id)") }
+        if action.state == .failed, action.changed + action.skipped < action.jobs {
+            lines.append("To go on past failures: gaia bulk continue \(action.id)")
+        }
         Terminal.print("\(action.id)  \(action.title): \(action.state.rawValue)")
         for line in lines { Terminal.print("  \(line)") }
     }

@@ -188,13 +188,15 @@ struct DeadCommand: AsyncParsableCommand {
 
         private func drop(cause: String, _ loaded: FleetConfiguration) async throws {
             let counted = try await loaded.count("drop", cause: cause)
-            let others = counted.downstream == 0 ? "" : ", and cancel at least \(Format.jobs(counted.downstream)) downstream"
+            let others =
+                counted.downstream == 0 ? "" : ", and cancel at least \(Format.jobs(counted.downstream)) downstream"
             guard yes else {
                 return Terminal.print(
                     "this would remove \(Format.jobs(counted.jobs)) from the list\(others); to do it, add --yes")
             }
             let action = try await loaded.complete(counted, patience: .seconds(60))
-            Terminal.print("\(Format.jobs(action.changed)) removed from the list; dropped jobs stay in the ledger as discarded")
+            Terminal.print(
+                "\(Format.jobs(action.changed)) removed from the list; dropped jobs stay in the ledger as discarded")
         }
     }
 }

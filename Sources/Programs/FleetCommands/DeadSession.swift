@@ -15,7 +15,8 @@ enum DeadTarget: CustomStringConvertible {
 
     init(_ text: String) {
         self =
-            DiscardedGroup.name(in: text).map(Self.jobs) ?? DiscardedGroup.name(in: text, after: "m-").map(Self.messages)
+            DiscardedGroup.name(in: text).map(Self.jobs) ?? DiscardedGroup.name(in: text, after: "m-").map(
+                Self.messages)
             ?? .key(text)
     }
 

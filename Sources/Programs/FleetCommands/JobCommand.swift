@@ -53,7 +53,9 @@ struct JobCommand: AsyncParsableCommand {
                     if let next { Terminal.error("gaia: there can be more; add --after \(next)") }
                     return Terminal.print(try Terminal.json(jobs))
                 }
-                if jobs.isEmpty { return Terminal.print("no jobs found") }
+                if jobs.isEmpty {
+                    return Terminal.print("no jobs found; jobs that are still only in a queue are not searched")
+                }
                 let rows = jobs.map {
                     [
                         "\($0.subsystem)/\($0.key)", $0.type, $0.wait ?? $0.state, "\($0.attempt)", $0.createdAt,

@@ -121,8 +121,7 @@ struct BulkActionTests {
             try await ledger.add(3, to: "c10")
             try await ledger.pool.script(
                 """
-                select gaia.enqueue_after('["test/c1-1", "test/c1-2"]', 'test.do.v1', '{}', 'own');
-                update gaia.job set subject = 'c1' where key = 'own';
+                select gaia.enqueue_after('["test/c1-1", "test/c1-2"]', 'test.do.v1', '{}', 'own', subject => 'c1');
                 select gaia.enqueue_after('["test/own"]', 'test.do.v1', '{}', 'report');
                 select gaia.enqueue_after('["test/report"]', 'test.do.v1', '{}', 'mail');
                 """)

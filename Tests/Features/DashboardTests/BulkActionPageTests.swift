@@ -48,6 +48,7 @@ struct BulkActionPageTests {
                 try await schedule("late", 1, for: "acme", store)
                 try await visitor.act("Yes, ", asks: false, "Started to cancel 3 jobs")
                 try await visitor.sees("3 of 3 jobs cancelled")
+                try await visitor.sees("only in the broker")
                 try await visitor.open("/activity", showing: "Started to replay 42 jobs")
             }
             for (key, state) in ["later-1": "cancelled", "late-1": "scheduled", "k43": "discarded"] {

@@ -18,7 +18,9 @@ create or replace function gaia.end_of_keys(start text) returns text
 language sql stable as $$
     select start || last from unnest(array[repeat(chr(1114111), 64), chr(65535), repeat(chr(40869), 67)]) last
     where not exists (
-        select from (select generate_series(32, 1327) union all values (8364), (12354), (20013), (44032), (128512), (131072)) c (code)
+        select from (
+            select generate_series(32, 1327) union all values (3585), (3713), (8364), (12354), (20013), (44032), (128512), (131072)
+        ) c (code)
         where start || chr(code) not between start and start || last)
     limit 1
 $$;

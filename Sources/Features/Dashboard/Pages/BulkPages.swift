@@ -120,7 +120,7 @@ extension DashboardPages {
     private func progress(_ action: BulkView) -> HTML {
         func link(_ job: String?) -> HTML? { job.flatMap { JobIdentity($0) }.map { HTML.link(to: $0) } }
         let failed: HTML? = link(action.failedJob).map {
-            action.state == .failed ? "It stopped because \($0) failed again." : "The latest failure is \($0)."
+            action.state == .failed ? "It stopped because \($0) did not succeed." : "The latest failure is \($0)."
         }
         let wave: HTML? = link(action.waitsFor).map {
             "Wave \(action.waves) waits for \(Format.jobs(action.waiting)), such as \($0). That page says why."

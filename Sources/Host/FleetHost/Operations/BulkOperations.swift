@@ -64,7 +64,9 @@ package struct BulkView: Codable, Sendable {
             states.isEmpty ? nil : "Counted: \(list(states)), of \(types.prefix(5).joined(separator: ", "))\(more).",
             longerSubjects == 0 ? nil : "This includes \(Format.jobs(longerSubjects)) with a longer subject.",
             leftAlone.isEmpty ? nil : "Left alone: \(list(leftAlone)).",
-            downstream == 0 ? nil : "Acting on all of them also cancels at least \(Format.jobs(downstream)) downstream.",
+            downstream == 0
+                ? nil : "Acting on all of them also cancels at least \(Format.jobs(downstream)) downstream.",
+            verb == .cancel ? "Jobs that are still only in the broker's queue are not found, and are left alone." : nil,
             isCut ? "More jobs match than one action takes. Repeat it for the rest." : nil,
         ]
         return lines.compactMap(\.self)
@@ -78,8 +80,7 @@ package struct BulkView: Codable, Sendable {
                 + "A retrying job runs again by itself, an indeterminate one must be resolved, and a cancelled one stays cancelled."
         case .cancel:
             "Waiting jobs never run, and running jobs are told to stop. Jobs that wait for their success are cancelled too. "
-                + "You cannot replay a cancelled job. Jobs that arrive later are left alone, "
-                + "and so are jobs that are still only in the broker's queue."
+                + "You cannot replay a cancelled job. Jobs that arrive later are left alone."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
                 + "and jobs that wait for their success are cancelled."
