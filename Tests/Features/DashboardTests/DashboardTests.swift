@@ -167,8 +167,9 @@ struct DashboardTests {
 
     private func hostileJobs(_ visitor: Visitor, _ fleet: TestFleet) async throws {
         try await run(fleet, "fail" + Self.hostile, [Self.hostile])
-        try await run(fleet, "fail" + String(repeating: "<", count: 1_000_000), ["large"])
         try await visitor.open("/failures", showing: "<script>")
+        try await run(fleet, "fail" + String(repeating: "<", count: 1_000_000), ["large"])
+        try await visitor.open("/failures", showing: "fail<<<")
         try await visitor.open("/jobs?state=discarded", showing: "שלום")
         try await visitor.open(
             visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It was discarded after 1 of 5")

@@ -115,8 +115,11 @@ struct FeaturePageTests {
             #expect(try await !ada.get("/tokens").text.contains("gaia_"))
 
             try await store.pool.script("insert into gaia.lesson (name) values ('parser')")
-            #expect(try await !viewer.get("/lessons").text.contains("parser"))
-            #expect(try await admin.get("/lessons").text.contains("parser"))
+            // A hidden type is hidden from everybody.
+            for client in [viewer, admin] {
+                let page = try await client.get("/lessons")
+                #expect(page.status == 200 && !page.text.contains("parser"))
+            }
         }
     }
 }

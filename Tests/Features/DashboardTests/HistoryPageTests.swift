@@ -83,7 +83,7 @@ struct HistoryPageTests {
         try await HTTPFleet.use(definitions: [Self.definition], settings: Self.patient) { web in
             let store = web.fleet.store
             try await store.addHistory([
-                (Self.type, .seconds(30 * 3_600), successes(80, taking: .milliseconds(200))),
+                (Self.type, .seconds(26 * 3_600), successes(80, taking: .milliseconds(200))),
                 (Self.type, .seconds(2 * 3_600), successes(100, taking: .milliseconds(300))),
                 ("test.steady.v1", .seconds(30 * 3_600), successes(10, taking: .seconds(2))),
                 ("test.steady.v1", .seconds(2 * 3_600), successes(10, taking: .milliseconds(2_050))),
@@ -107,9 +107,9 @@ struct HistoryPageTests {
                 try await visitor.open(
                     "/type?name=\(Self.type)&period=hour", showing: "No comparison with the hour before")
                 try await visitor.open("/type?name=test&period=week", showing: "test.steady.v1")
+                #expect(try await visitor.value(figures("Outcomes")) == "200 0 0 0 0")
                 let failures = try await visitor.value("$('main [href^=\"/failures\"]').getAttribute('href')")
                 try await visitor.open(failures, showing: "Discarded jobs by cause")
-                #expect(try await visitor.value(figures("Outcomes")) == "200 0 0 0 0")
             }
         }
     }

@@ -29,7 +29,7 @@ struct PullHistoryTests {
     @Test("The release in a registration is marked")
     func release() async throws {
         try await PullLedger.with { pull in
-            for release in ["1", "2", "2"] { _ = try await pull.worker("w") { $0.release = release } }
+            for release in ["1", "2", "2"] { _ = try await pull.session("w") { $0.release = release } }
             let history = try await pull.store.history(over: .day)
             #expect(history.releases.map(\.name) == ["1", "2"])
         }

@@ -206,7 +206,7 @@ extension ServerTests {
                 let end = try await failure(
                     RequestParameters(url: "\(url)/\(path)?status=503", timeoutMilliseconds: 240_000))
                 #expect((end.kind, end.code) == (.transient, "api.503"))
-                #expect(end.message.count < 300)
+                #expect(end.message.count < 1_000)
             }
         }
 

@@ -84,7 +84,12 @@ def filter_failure(context, failure, case, response):
         return False
     # The conditions of a filter have their own rules, and options depend on the verb.
     bulk_rules = "'from'", "'until'", "'exact'", "1000 bytes", "'all' is only for", "the reason can have"
-    if case.path.startswith("/v1/bulk-actions") and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
+    bulk_rules += "an exact match needs", "only a replay can go past"
+    has_filter = case.path.startswith("/v1/bulk-actions") or (case.method.upper(), case.path) == ("GET", "/v1/jobs")
+    if has_filter and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
+        return False
+    # The offset of a log needs its lines.
+    if response.status_code in (400, 422) and "'log_offset' needs" in response.text:
         return False
     # The types of a registration must fit its subsystems.
     if response.status_code == 422 and ("'types'" in response.text or "the 'summary' of" in response.text):
