@@ -45,7 +45,7 @@ worker:
   # A job that is older, counted from its first claim, is not retried. This also ends jobs that use no attempts because of
   # throttling (429 with Retry-After), limits or postponing handlers.
   retry_age_s: 604800
-  # Your name for the program that the worker runs, such as a version or a commit. gaia status shows it.
+  # Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it.
   # release: 1.4.0
   # How long a job that only another release can run waits for such a worker. With 0 it is dead-lettered at once.
   park_s: 900

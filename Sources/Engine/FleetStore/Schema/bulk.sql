@@ -1,4 +1,4 @@
--- Bulk actions: replay, cancel or drop the jobs that match a filter. See docs/dashboard.md.
+-- Bulk actions: replay, cancel or drop the jobs that match a filter.
 --
 --   counting ─▶ ready ─▶ running ─▶ done
 --       │         │       │ ▲  └──▶ stopped
