@@ -157,12 +157,13 @@ package final class Dispatcher: Service {
                     store: store, poll: configuration.poll, grace: configuration.grace, jobsDue: jobsDue,
                     epochEnded: epochEnded, record: record, logger: logger),
                 SweepDuty(store: store, wakeUp: epochEnded, record: record, logger: logger),
-                ReplayDuty(store: store),
+                BulkDuty(store: store),
                 WakeDuty(store: store, poll: configuration.poll, wakeUp: wakesDue),
                 WorkflowDuty(store: store, poll: configuration.poll),
                 OutboxDuty(store: store, publisher: publisher, wakeUp: eventsDue),
                 ResultDuty(store: store, publisher: publisher, wakeUp: resultsDue, logger: logger),
                 CancelDuty(store: store),
+                HistoryDuty(store: store),
                 MeasureDuty(store: store, record: record),
             ] + more, record: record, hasBroker: { [publisher] in publisher.isConnected })
         try await withThrowingTaskGroup(of: Part.self) { group in

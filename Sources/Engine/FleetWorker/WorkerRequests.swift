@@ -48,7 +48,9 @@ extension Worker {
             // An intake does not know how many attempts a type has. With 0, the first claim decides.
             let requests = batch.map {
                 configuration.mode == .intake
-                    ? ClaimRequest(job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0) : $0.claim
+                    ? ClaimRequest(
+                        job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0,
+                        publishedAt: $0.publishedAt) : $0.claim
             }
             let answers = try await batchStore.store(requests, by: owner)
             for (arrival, answer) in zip(batch, answers) {
@@ -195,6 +197,9 @@ extension Worker {
     private func complete(_ settledRuns: [SettledRun]) async throws -> [CompletionResult] {
         jobMetrics.completed(settledRuns.count)
         for settled in settledRuns { trace(settled.run)?.ran(settled.settlement, at: settled.ended) }
+        // Before the outcomes, so that whoever sees the end of a job can read its whole log.
+        let logging = settledRuns.lazy.map(\.run).filter(\.hasNewLines)
+        if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
         let answers = try await batchStore.complete(settledRuns.map(\.completion), worker: configuration.name)
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
@@ -212,6 +217,8 @@ extension Worker {
                 return CompletionResult(run, .requeue)
             }
             run.arrival.metrics.ended(JobMetrics.Outcome(settled.settlement))
+            history.count(
+                settled.settlement, of: run.arrival.job.type, run.ownership, ran: settled.ended - run.startedAt)
             trace(run)?.completed(at: now)
             if case .handBack = settled.settlement {
                 trace(run)?.settled(at: now)

@@ -38,25 +38,28 @@ final class Dashboard: Sendable {
         action("resolve") { try $0.resolve() }
         action("skip") { try $0.skip() }
         action("drop") { try $0.drop() }
-        action("replay group") { try $0.replayGroup() }
-        action("stop replay") { $0.stopReplay() }
-        action("drop group") { try $0.dropGroup() }
+        action("start bulk action") { try $0.startBulkAction() }
+        action("continue bulk action") { try await $0.continueBulkAction() }
+        action("stop bulk action") { $0.stopBulkAction() }
+        action("replay messages") { try $0.replayMessages() }
+        action("drop messages") { try $0.dropMessages() }
         action("cancel run") { $0.cancelRun() }
         action("retry run") { $0.retryRun() }
         action("pause") { $0.pause() }
         action("resume") { $0.resume() }
         action("pause schedule") { $0.pauseSchedule(true) }
         action("resume schedule") { $0.pauseSchedule(false) }
+        action("add schedule") { try await $0.addSchedule() }
         action("run schedule") { $0.runSchedule() }
         action("remove schedule") { $0.removeSchedule() }
         action("set limit") { try $0.setLimit() }
         action("open limit") { $0.openLimit() }
         action("remove limit") { $0.removeLimit() }
         action("release lock") { $0.releaseLock() }
-        part.remedyLinks = [
-            ("gaia dead", "<a href='/failures'>Show failures</a>"), ("gaia resume", "<a href='/types'>Show pauses</a>"),
-            ("gaia backlog", "<a href='/backlog'>Show backlog</a>"),
-        ]
+        action("add token") { try await $0.addToken() }
+        action("rotate token") { try await $0.rotateToken() }
+        action("remove token") { try await $0.removeToken() }
+        action("revoke JWTs") { try $0.revokeUser() }
         part.background = { await self.watch.run { await $0.run() } }
         return part
     }
@@ -70,16 +73,20 @@ final class Dashboard: Sendable {
         return [
             overview, jobs,
             PageRoute("/job", needs: .grant(.view), page: { try await self.pages($0).jobPage() }),
+            PageRoute("/bulk", needs: .grant(.view), page: { try await self.pages($0).bulkPage() }),
+            PageRoute("/bulk-count", needs: .grant(.operate), post: { try await self.pages($0).countBulkAction() }),
             PageRoute("/runs", menu: "Runs", needs: .grant(.view), page: { try await self.pages($0).runsPage() }),
             PageRoute("/run", needs: .grant(.view), page: { try await self.pages($0).runPage() }),
             PageRoute(
                 "/failures", menu: "Failures", needs: .grant(.view), page: { try await self.pages($0).failuresPage() }),
             PageRoute("/failure", needs: .grant(.view), page: { try await self.pages($0).failurePage() }),
+            PageRoute("/problems", needs: .grant(.view), page: { await self.pages($0).problemsPage() }),
             PageRoute("/messages", needs: .grant(.view), page: { try await self.pages($0).messagesPage() }),
             PageRoute(
                 "/backlog", menu: "Backlog", needs: .grant(.view), page: { try await self.pages($0).backlogPage() }),
             PageRoute("/workers", menu: "Workers", needs: .grant(.view), page: { await self.pages($0).workersPage() }),
             PageRoute("/types", menu: "Types", needs: .grant(.view), page: { try await self.pages($0).typesPage() }),
+            PageRoute("/type", needs: .grant(.view), page: { try await self.pages($0).historyPage() }),
             PageRoute("/enqueue", needs: .grant(.operate), page: { try await self.pages($0).enqueuePage() }),
             PageRoute(
                 "/schedules", menu: "Schedules", needs: .grant(.view),
@@ -88,7 +95,10 @@ final class Dashboard: Sendable {
             PageRoute("/locks", menu: "Locks", needs: .grant(.view), page: { try await self.pages($0).locksPage() }),
             PageRoute(
                 "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
+            PageRoute(
+                "/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
+            PageRoute("/job.log", needs: .grant(.view), get: { try await self.pages($0).wholeLog() }),
         ]
     }
 
@@ -101,6 +111,9 @@ struct DashboardPages: PageBuilder {
     let dashboard: Dashboard
 
     var operations: OperationContext {
-        OperationContext(settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
+        var operations = OperationContext(
+            settings: dashboard.settings, store: store, caller: user, amqp: dashboard.setup.http.amqp)
+        operations.pages = settings
+        return operations
     }
 }

@@ -4,6 +4,7 @@ import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetPages
+import FleetStatus
 import FleetStore
 import FleetWeb
 import ServiceLifecycle
@@ -39,9 +40,13 @@ package struct GatewayFeature: Feature {
         return GatewayAPI(context, registry)
     }
 
-    package func pages(_: PageSetup, settings _: FleetConfiguration) -> PagePart? {
-        PagePart(routes: [ServicesPage.route])
+    package func pages(_: PageSetup, settings: FleetConfiguration) -> PagePart? {
+        var part = RoutesPage.part(settings.features)
+        part.routes.insert(ServicesPage.route, at: 0)
+        return part
     }
+
+    package func status(_: FleetConfiguration) -> (any StatusPart)? { RegistryStatus() }
 
     package var commands: [any ParsableCommand.Type] {
         [GatewayCommand.self, ServiceCommand.self, RouteCommand.self]

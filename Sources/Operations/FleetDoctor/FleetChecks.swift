@@ -15,7 +15,7 @@ enum FleetChecks {
             BrokerSnapshot.Queue(name: $0.key, ready: $0.value.messages, consumers: $0.value.consumers)
         }
         return ProcessRules(fleet, queues).alarms.compactMap { alarm in
-            alarm.fault.map { Finding($0, alarm.place, alarm.text, remedy: alarm.remedy) }
+            alarm.fault.map { Finding($0, alarm.place, alarm.text, remedy: alarm.remedy, advice: alarm.advice) }
         }
     }
 
@@ -51,7 +51,7 @@ enum FleetChecks {
             findings.append(
                 Finding(
                     .deadMany, "queue \(FleetBroker.deadQueue)", "The queue has \(messages) dead-lettered messages.",
-                    remedy: "list them with gaia dead list, then use gaia dead replay or gaia dead drop"))
+                    remedy: "list them with gaia dead list, then use gaia dead replay or gaia dead drop", advice: "replay or drop them under Failures"))
         }
         if let messages = deployment.broker?.queues[FleetBroker.unroutableQueue]?.messages, messages > threshold {
             findings.append(

@@ -57,6 +57,18 @@ struct PayloadChange {
     }
 }
 
+/// The waves of a replay that this process runs itself, because it changes payloads or steps. gaia.bulk_advance has the same rules.
+private enum ReplayWaves {
+    static let sizeMax = 625
+
+    static func size(after last: Int) -> Int { min(max(1, 5 * last), sizeMax) }
+
+    /// The job that stops the replay, if there is one.
+    static func failure(in wave: [JobIdentity: JobState], isFirst: Bool) -> JobIdentity? {
+        wave.filter { $0.value.isFinal ? $0.value != .succeeded : isFirst && $0.value == .retrying }.keys.min()
+    }
+}
+
 extension DeadSession {
     func replay(
         _ target: DeadTarget, canary: Int, within limit: Duration, change: PayloadChange, from step: String?
@@ -187,40 +199,22 @@ extension DeadSession {
         return count
     }
 
-    /// Changes nothing about a message until the broker has confirmed its copy. So this process can die at any step.
     private func publish(
         _ found: ArraySlice<(message: DeadLetter, group: String)>, _ publisher: AMQPPublisher
     ) async throws -> Int {
-        let begin = try await store.now()
-        let outcomes = await publisher.publish(found.compactMap(\.message.original))
-        let confirmed = zip(found, outcomes).filter { $1 == .confirmed }.map(\.0.message)
-        try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
-        for message in confirmed { try await broker.acknowledge(message.delivery.tag) }
-        let failed = outcomes.filter { $0 != .confirmed }
-        if let failure = failed.first {
-            let reason =
-                switch EnqueueOutcome(failure) {
-                case .failed(let text), .unknown(let text): text
-                case .queued: ""
-                }
-            throw ProcessFailure(
-                .workFailed,
-                "\(failed.count) of \(outcomes.count) messages could not be published and stay in their queue: \(reason)"
-            )
-        }
-        return outcomes.count
+        let reasons = try await DeadLetters.replay(found.map(\.message), publisher, broker, store)
+        guard let reason = reasons.first else { return found.count }
+        throw ProcessFailure(
+            .workFailed,
+            "\(reasons.count) of \(found.count) messages could not be published and stay in their queue: \(reason)")
     }
 }
 
 extension DeadCommand.Replay {
-    /// Over HTTP, the dispatcher runs the waves of a group. Messages can be reached only through the broker.
+    /// Messages can be reached only through the broker.
     func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
         if case .jobs = DeadTarget(target) {
-            guard change.isNone, from == nil, canary == 1, within == .seconds(60) else {
-                throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
-            }
-            _ = try await loaded.perform(ReplayGroup(target))
-            return Terminal.print("the dispatcher replays \(target) in waves, and stops if a job fails again")
+            throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
         }
         let failed = try await loaded.perform(FindJobs(target, in: nil)).jobs.filter {
             $0["state"]?.string == JobState.discarded.rawValue
@@ -228,7 +222,7 @@ extension DeadCommand.Replay {
         guard let job = try JobCommand.only(failed, target) else {
             throw ProcessFailure(
                 .notFound,
-                "there is no failed job '\(target)'; to see all: gaia dead list. To replay messages, set GAIA_AMQP_URL and GAIA_DATABASE_URL"
+                "there is no discarded job '\(target)'; to see all: gaia dead list. To replay messages, set GAIA_AMQP_URL and GAIA_DATABASE_URL"
             )
         }
         _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch, from: from))

@@ -14,12 +14,10 @@ enum DeadTarget: CustomStringConvertible {
     case key(String)
 
     init(_ text: String) {
-        let isGroup = text.utf8.count == 10 && text.dropFirst(2).allSatisfy(\.isHexDigit)
-        switch text.prefix(2) {
-        case "d-" where isGroup: self = .jobs(String(text.dropFirst(2)))
-        case "m-" where isGroup: self = .messages(String(text.dropFirst(2)))
-        default: self = .key(text)
-        }
+        self =
+            DiscardedGroup.name(in: text).map(Self.jobs) ?? DiscardedGroup.name(in: text, after: "m-").map(
+                Self.messages)
+            ?? .key(text)
     }
 
     var description: String {
@@ -41,7 +39,7 @@ enum DeadTarget: CustomStringConvertible {
     }
 }
 
-/// The connections of one `gaia dead`. Failed jobs are in the ledger, dead-lettered messages in the broker's queues.
+/// The connections of one `gaia dead`. Discarded jobs are in the ledger, dead-lettered messages in the broker's queues.
 ///
 /// Messages that were read stay unacknowledged until the connection closes. The broker then returns those that were not
 /// settled to their queue.
@@ -84,15 +82,12 @@ struct DeadSession: Sendable {
         return name.subsystem == nil || name.subsystem == message.identity?.subsystem
     }
 
-    func groups() async throws -> [ListFailures.Group] {
-        let context = OperationContext(settings: settings, store: store, caller: nil)
-        let jobs = try await ListFailures().perform(in: context).groups
-        let messages = try await read().groups.map { group, members in
+    func messageGroups() async throws -> [ListFailures.Group] {
+        try await read().groups.map { group, members in
             ListFailures.Group(
-                group: group, type: members[0].type, cause: members[0].reason,
-                message: members[0].explanation, count: members.count, first: nil, last: nil)
+                group: group, type: members[0].type, cause: members[0].reason, message: members[0].explanation,
+                count: members.count)
         }
-        return jobs + messages
     }
 
     func items(_ target: DeadTarget, atMost limit: Int) async throws -> [DeadItemView] {
@@ -137,15 +132,16 @@ struct DeadSession: Sendable {
         }
         if found.isEmpty {
             throw ProcessFailure(
-                .notFound, "there is no failed job, message or group '\(target)'; to see all: gaia dead list")
+                .notFound, "there is no discarded job, message or group '\(target)'; to see all: gaia dead list")
         }
         return found
     }
 
     // MARK: Dropping
 
+    /// Drops messages, or the jobs with a key.
     func drop(_ target: DeadTarget, isConfirmed: Bool) async throws {
-        let jobs = try await jobs(target, atMost: 100_000, withPayloads: false).map(\.identity)
+        let jobs = try await jobs(target, atMost: Self.messagesMax, withPayloads: false).map(\.identity)
         let messages = jobs.isEmpty ? try await found(target).map(\.message) : []
         let ofMessages = messages.compactMap(\.identity)
         // If the ledger has a job with the key of a message, others wait for that job.
@@ -160,14 +156,10 @@ struct DeadSession: Sendable {
         }
         try await store.recordCommand(target.verb("drop"), on: target.name(jobs + ofMessages)) {
             if jobs.isEmpty {
-                try await store.noteDeadLetters(.dropped, of: ofMessages)
-                for message in messages { try await broker.acknowledge(message.delivery.tag) }
+                try await DeadLetters.drop(messages, broker, store)
                 Terminal.print("\(messageCount) deleted")
             } else {
-                var count = 0
-                for selection in selections(target) where count == 0 {
-                    count = try await store.dropDiscarded(selection)
-                }
+                let count = try await store.dropDiscarded(jobs)
                 Terminal.print(
                     "\(Format.jobs(count)) removed from the list; dropped jobs stay in the ledger as discarded")
             }

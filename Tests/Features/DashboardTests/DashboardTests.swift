@@ -82,6 +82,7 @@ struct DashboardTests {
 
                 try await visitor.open("/jobs?state=sleeping", showing: "asleep")
                 try await visitor.open("/job?id=test/asleep", showing: "It sleeps in 'cool-off' until")
+                #expect(try await !visitor.value("$('#explanation').textContent").contains("gaia "))
                 try await visitor.act("Run now", "made due")
                 #expect(try await web.fleet.job("asleep")?.summary.steps.map(\.state) == ["succeeded"])
             }
@@ -120,7 +121,8 @@ struct DashboardTests {
             count += 1
             try await run(fleet, "unsure", ["<img>\(count)"])
             return try await visitor.value(
-                "$('#events').textContent.includes('<img>') && parseFloat($('dd').textContent) > 0") == "true"
+                "$('#events').textContent.includes('<img>') && parseFloat($('[aria-label=Queues] dd').textContent) > 0")
+                == "true"
         }
         try await visitor.sees("gaia", in: "[aria-label=Queues]")
         try await visitor.act("Pause", asks: false, "Paused gaia")
@@ -153,7 +155,7 @@ struct DashboardTests {
         try await fleet.enqueue([job])
         _ = try await fleet.mailbox.result(of: job.key)
         try await visitor.open(
-            "/jobs?subject=order+7&state=indeterminate&type=test", showing: "Searched the ledger to its end")
+            "/jobs?subject=order+7&state=indeterminate&type=test", showing: "1 job")
         try await visitor.press("j")
         try await visitor.value("document.activeElement.click()")
         try await visitor.wait("$('[href=\"http://traces.test/\(trace)\"]')")
@@ -165,11 +167,12 @@ struct DashboardTests {
 
     private func hostileJobs(_ visitor: Visitor, _ fleet: TestFleet) async throws {
         try await run(fleet, "fail" + Self.hostile, [Self.hostile])
-        try await run(fleet, "fail" + String(repeating: "<", count: 1_000_000), ["large"])
         try await visitor.open("/failures", showing: "<script>")
+        try await run(fleet, "fail" + String(repeating: "<", count: 1_000_000), ["large"])
+        try await visitor.open("/failures", showing: "fail<<<")
         try await visitor.open("/jobs?state=discarded", showing: "שלום")
         try await visitor.open(
-            visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It failed after 1 of 5")
+            visitor.value("$('[href*=script]').getAttribute('href')"), showing: "It was discarded after 1 of 5")
         try await visitor.value(
             "$('details').open = true, $('textarea').value = $('textarea').value.replace('fail', '')")
         try await visitor.act("Replay with", "with a new payload")
@@ -195,18 +198,24 @@ struct DashboardTests {
     private func failures(_ visitor: Visitor, _ fleet: TestFleet, _ isFixed: ObservedValue<Bool>) async throws {
         try await run(fleet, "fail", (1...10).map { "group-\($0)" })
         try await visitor.open("/failures", showing: "broken")
-        try await visitor.act("Replay", "A replay of all jobs")
-        try await visitor.sees("1 job replayed. It stopped because group-")
+        try await visitor.click("Replay")
+        try await visitor.sees("Replay 10 jobs?", in: ".prompt")
+        try await visitor.sees("broken", in: ".prompt")
         isFixed.update { $0 = true }
-        try await visitor.fill("limit", "7")
-        try await visitor.act("Replay", "up to 7 jobs")
-        try await visitor.sees("done7 jobs replayed")
+        try await visitor.value("$('.prompt [name=limit]').value = 7")
+        try await visitor.act("Yes, ", asks: false, "Started to replay 7 jobs")
+        try await visitor.sees("done", in: "h1")
         // Without a worker, the first wave cannot end.
         try await fleet.stopFirstWorker()
-        try await visitor.act("Replay", "A replay of all jobs")
-        try await visitor.sees("Wave 1 runs 1 job")
-        try await visitor.act("Stop", asks: false, "was stopped")
-        try await visitor.act("Drop", "Dropped 2 jobs")
+        try await visitor.open("/failures", showing: "broken")
+        try await visitor.act("Replay", "Started to replay 3 jobs")
+        try await visitor.sees("Wave 1 waits for 1 job")
+        try await visitor.act("Stop", asks: false, "Stopped. 1 of 3 jobs replayed")
+        try await visitor.open("/failures", showing: "broken")
+        try await visitor.open(
+            visitor.value("$('main [href^=\"/failure?\"]').getAttribute('href')"), showing: "Drop all")
+        try await visitor.act("Drop", "Started to drop 2 jobs")
+        try await visitor.sees("2 of 2 jobs dropped")
     }
 
     private func controls(_ visitor: Visitor, _ store: FleetStore) async throws {
@@ -296,6 +305,7 @@ struct DashboardTests {
                     try await Visitor.use(url) { visitor in
                         try await visitor.sees("worker-1")
                         try await visitor.sees("Live", in: "#connection")
+                        try await visitor.sees("Jobs per minute")
                         try await links[0].close()
                         try await visitor.sees("The broker does not answer")
                         try await eventually("failures") {
@@ -304,6 +314,8 @@ struct DashboardTests {
                         #expect(try await viewer.get("/messages").status == 503)
                         try await links[1].close()
                         try await visitor.sees("The database does not answer")
+                        try await visitor.sees("Jobs per minute")
+                        try await visitor.sees("Newer counts could not be read")
                         try await visitor.sees("Stale", in: "#connection")
                         try await eventually("the overview") { try await viewer.get("/").text.contains("worker-1") }
                         try process.signal(SIGKILL)
@@ -324,9 +336,9 @@ struct DashboardTests {
             web in
             let (store, anybody) = (web.fleet.store, FormClient(http: web.http, site: web.url))
             try await run(web.fleet, "fail secret", (1...7).map { "k\($0)" })
-            let group = try await store.discardedGroups()[0].fingerprint
-            let replay = "verb=replay+group&group=\(group)&cutoff=\(try await store.now().microsecondsSinceUnixEpoch)"
-            let confirmed = replay + "&confirmed=yes"
+            let group = try await store.discardedGroups()[0].name
+            let id = try await store.addBulkAction(.replay, on: JobFilter(cause: group), by: "ada", within: testTimeout)
+            let confirmed = "verb=start+bulk+action&id=\(id)"
 
             let (secret, pull) = try await (web.addToken("bo", "view"), web.addToken("robot", "enqueue:test"))
             for wrong in [pull, "wrong", ""] {
@@ -363,14 +375,14 @@ struct DashboardTests {
                 #expect(try await owner.post("/action", confirmed, from: headers).isProblem(403, "another site"))
             }
             #expect(try await owner.get("/action?\(confirmed)").status == 303)
-            #expect(try await owner.get("/jobs?after=nonsense").status == 422)
-            #expect(try await owner.post("/action", replay).text.contains("Yes, replay group"))
+            #expect(try await owner.get("/jobs?after=nonsense").status == 400)
+            #expect(try await owner.get("/bulk?id=\(id)").text.contains("Yes, replay 7 jobs"))
             #expect(try await store.actions(atMost: 1).isEmpty)
 
             isFixed.update { $0 = true }
             #expect(try await owner.post("/action", confirmed).status == 303)
             try web.servers[0].process.signal(SIGKILL)
-            try await eventually("the replay to end") { try await store.replays(ended: 1).first?.state == "done" }
+            try await eventually("the replay to end") { try await store.bulkAction(id)?.state == .done }
             #expect(try await store.discardedGroups().isEmpty)
             try web.servers[1].process.signal(SIGTERM)
             #expect(await web.servers[1].process.exitStatus(within: testTimeout) == .exited(0))

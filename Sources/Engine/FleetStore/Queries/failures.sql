@@ -1,4 +1,4 @@
--- Jobs that failed for good or were rejected, and their replay.
+-- Jobs that were discarded or rejected, and their replay.
 
 -- name: refuse
 -- No worker can run a message: its payload is invalid, or no worker has a handler for its type. If the message belongs to a
@@ -77,49 +77,99 @@ on conflict (subsystem, key) do update set dropped_at = now();
 -- $1 subsystems, $2 keys, $3 a time before the messages were published
 delete from gaia.dead_letter where (subsystem, key) in (select * from unnest($1::text[], $2::text[])) and at < $3;
 
--- name: discardedGroups
--- Discarded jobs by cause, the latest cause first. Finding a cause takes one index lookup, however many jobs it has.
--- $1 at most, $2 the most causes to look at or null, $3 the most jobs to count for each or null, $4 fingerprint or null
-with recursive latest as (
-    (select * from gaia.discarded_job where $4::text is null or fingerprint = $4 order by fingerprint desc, at desc limit 1)
-    union all
-    select d.*
-    from latest l
-    cross join lateral (
-        select * from gaia.discarded_job where fingerprint < l.fingerprint order by fingerprint desc, at desc limit 1
-    ) d
-    where $4::text is null
+-- name: largestCauses
+-- The names of the causes or subgroups with the most jobs, under each parent; see gaia.cause_count.
+-- $1 parents, $2 how many to skip, $3 at most
+with pending as materialized (
+    select parent, name, sum(jobs) as jobs from gaia.cause_pending where minute = 'infinity' and parent = any ($1::text[]) group by 1, 2
 )
-select l.fingerprint, l.type, l.kind, l.code, l.message, l.at as last_at, c.jobs, c.first_at
-from (select * from (select * from latest limit $2::int8) seen order by at desc limit $1) l
-cross join lateral (
-    select count(*) as jobs, min(at) as first_at
-    from (select at from gaia.discarded_job where fingerprint = l.fingerprint order by at limit $3::int8) d
-) c
-order by l.at desc;
+select g.name
+from unnest($1::text[]) p (parent), lateral (
+    select name from (
+        -- Each name with pending changes can lose its rank to one without.
+        (select name, jobs from gaia.cause_count where parent = p.parent and minute = 'infinity' order by jobs desc, name
+            limit $2::int8 + $3::int8 + (select count(*) from pending where parent = p.parent))
+        union
+        select n.name, (select jobs from gaia.cause_count where parent = p.parent and name = n.name and minute = 'infinity')
+        from pending n where n.parent = p.parent
+        union all
+        select name, jobs from pending where parent = p.parent
+    ) c
+    group by name having sum(jobs) > 0
+    order by sum(jobs) desc, name offset $2 limit $3
+) g;
+
+-- name: recentCauses
+-- The largest cause of each type in the last hour, then the largest others, each with the jobs of its type in that hour. It reads the
+-- latest $2 counts and as many changes; `is_all` says whether that was enough.
+-- $1 at most, $2 the most rows
+with counted as materialized (
+    select parent, name, jobs from gaia.cause_count
+    where length(name) = 12 and minute < 'infinity' and minute > now() - interval '1 hour' order by minute desc limit $2
+), pending as materialized (select * from gaia.cause_change limit $2)
+select name, (sum(sum(jobs)) over (partition by parent))::int8 as type_jobs,
+    greatest((select count(*) from counted), (select count(*) from pending)) < $2 as is_all
+from (table counted union all select type, left(fingerprint, 12), jobs from pending where minute > now() - interval '1 hour') c
+group by parent, name having sum(jobs) > 0
+order by row_number() over (partition by parent order by sum(jobs) desc, name) > 1, sum(jobs) desc, name
+limit $1;
+
+-- name: indeterminateJobs
+-- $1 at most
+select subsystem, key from gaia.indeterminate_job order by 1, 2 limit $1;
+
+-- name: discardedGroups
+-- Causes or subgroups that have jobs, the largest first. `ages` are hours before now, and `counts` the jobs of each.
+-- $1 names
+with pending as materialized (select * from gaia.cause_pending where name = any ($1::text[]))
+select n.name, l.type, l.kind, l.code, l.host, l.message, l.at as last_at, c.*,
+    (select at from gaia.discarded_with(n.name) order by at limit 1) as first_at
+from unnest($1::text[]) n (name),
+    lateral (
+        select *, case when n.name = cause then type else cause end as parent from gaia.discarded_with(n.name) order by at desc limit 1
+    ) l,
+    lateral (
+        select coalesce(sum(jobs) filter (where age is null), 0)::int8 as jobs,
+            coalesce(array_agg(age) filter (where age is not null), '{}') as ages,
+            coalesce(array_agg(jobs) filter (where age is not null), '{}') as counts
+        from (
+            select case when isfinite(minute) then greatest(0, floor(date_part('epoch', now() - minute) / 3600))::int8 end as age,
+                sum(jobs)::int8 as jobs
+            from (
+                select minute, jobs from gaia.cause_count where parent = l.parent and name = n.name
+                union all
+                select minute, jobs from pending where parent = l.parent and name = n.name
+            ) m
+            where minute > now() - interval '24 hours'
+            group by 1
+        ) h
+    ) c
+order by c.jobs desc, n.name;
+
+-- name: foldCauses
+-- $1 the most changes
+select gaia.fold_causes($1);
 
 -- name: discardedJobs
 -- Discarded jobs with the same cause, or one discarded job. Oldest first.
--- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
+-- $1 group or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
 select d.subsystem, d.key, d.type, d.fingerprint, d.kind, d.code, d.message, d.attempt, d.worker, d.at,
-    case when $6 then j.payload else '' end as payload
-from gaia.discarded_job d
-join gaia.job j on j.subsystem = d.subsystem and j.key = d.key
-where ($1::text is null or d.fingerprint = $1) and ($2::text is null or d.subsystem = $2)
-  and ($3::text is null or d.key = $3) and ($4::timestamptz is null or d.at < $4)
+    case when $6 then (select payload from gaia.job j where j.subsystem = d.subsystem and j.key = d.key) else '' end as payload
+from (
+    (select * from gaia.discarded_with($1) where at < coalesce($4::timestamptz, 'infinity') order by at limit $5)
+    union all
+    select * from gaia.discarded_job
+    where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3 and at < coalesce($4, 'infinity')
+) d
+where exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key offset 0)
 order by d.at, d.subsystem, d.key
 limit $5;
 
 -- name: dropDiscarded
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
--- $1 fingerprint or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most or null
+-- $1 subsystems, $2 keys
 with named as materialized (
-    select subsystem, key
-    from gaia.discarded_job
-    where ($1::text is null or fingerprint = $1) and ($2::text is null or subsystem = $2)
-      and ($3::text is null or key = $3) and ($4::timestamptz is null or at < $4)
-    order by at
-    limit $5::int8
+    select * from unnest($1::text[], $2::text[]) as u (subsystem, key)
 ), locked as materialized (
     select from named n
     join gaia.job j on j.subsystem = n.subsystem and j.key = n.key
@@ -133,7 +183,7 @@ returning 1;
 
 -- name: fingerprints
 -- $1 types, $2 codes, $3 messages
-select gaia.fingerprint(type, code, message)
+select gaia.fingerprint(type, code, '', message)
 from unnest($1::text[], $2::text[], $3::text[]) with ordinality as u (type, code, message, position)
 order by position;
 
@@ -165,64 +215,3 @@ select n.subsystem, n.key,
 from named n
 left join locked l on l.subsystem = n.subsystem and l.key = n.key
 where (select count(*) from locked) >= 0;
-
--- name: replayStart
--- No row: a replay of this group is running, or the same form was sent before.
--- $1 fingerprint, $2 actor, $3 cutoff, $4 the most jobs or null
-insert into gaia.group_replay (fingerprint, actor, cutoff, jobs_max) values ($1, $2, least($3::timestamptz, now()), $4::int8)
-on conflict do nothing
-returning id;
-
--- name: replayList
--- The running replays, then the latest others.
--- $1 fingerprint or null, $2 the most running ones, $3 the most others
-(select * from (
-    -- If there are more, each still gets its turn.
-    select * from gaia.group_replay where state = 'running' and fingerprint = coalesce($1::text, fingerprint) order by random() limit $2
-) running order by fingerprint)
-union all
-(select * from gaia.group_replay where state <> 'running' and fingerprint = coalesce($1::text, fingerprint)
-    order by id desc limit $3);
-
--- name: replayStop
--- An operator stops a replay. Jobs of the current wave still run.
--- $1 fingerprint
-update gaia.group_replay set state = 'stopped' where fingerprint = $1 and state = 'running';
-
--- name: replayFail
--- $1 id, $2 the job that failed again, $3 term
-update gaia.group_replay set state = 'failed', failed_job = $2
-where id = $1 and state = 'running' and exists (select from gaia.leader where term = $3);
-
--- name: replayAdvance
--- Replays the next wave of a group, or ends the replay if no job is left. It names the last wave, so a repeat changes nothing.
--- Locked jobs are left to a later wave.
--- $1 id, $2 waves so far, $3 size of the wave, $4 term
-with replay as materialized (
-    select * from gaia.group_replay
-    where id = $1 and waves = $2 and state = 'running' and exists (select from gaia.leader where term = $4)
-    for update
-), locked as materialized (
-    select d.*
-    from replay r
-    cross join lateral (
-        select subsystem, key from gaia.discarded_job d
-        where fingerprint = r.fingerprint and at < r.cutoff
-          and exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key for no key update skip locked)
-        order by at
-        limit least($3::int8, r.jobs_max - r.replayed)
-    ) d
-), next_wave as materialized (
-    -- The count makes sure that all jobs are locked before anything that belongs to them.
-    select subsystem || '/' || key as job from locked
-    where (select count(*) from locked) > 0 and gaia.replay(subsystem, key) = 'replayed'
-)
-update gaia.group_replay g
-set state = case when exists (select from locked) or (g.replayed < g.jobs_max) is not false and exists (
-            select from gaia.discarded_job d join gaia.job j using (subsystem, key)
-            where d.fingerprint = g.fingerprint and d.at < g.cutoff)
-        then 'running' else 'done' end,
-    waves = g.waves + (exists (select from next_wave))::integer,
-    replayed = g.replayed + (select count(*) from next_wave),
-    wave = array(select job from next_wave)
-where g.id = (select id from replay);

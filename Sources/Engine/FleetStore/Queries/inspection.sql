@@ -8,7 +8,8 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held')
         then gaia.known_time(j.not_before, j.steps) end as not_before, j.deadline_at,
     j.steps > 0 or exists (select from gaia.signal g where g.key = j.key and g.subsystem = j.subsystem offset 0) as has_steps_or_signals,
-    j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
+    j.queued_at, j.started_at, j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
+    gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.started_at) as wait_us,
     j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
     j.run,
     (extract(epoch from j.debounce) * 1000)::int8 as debounce_ms, (extract(epoch from j.debounce_max) * 1000)::int8 as debounce_max_ms,
@@ -118,68 +119,9 @@ where j.subsystem = $1 and j.key = $2;
 -- The number of pages in the job table.
 select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
 
--- name: searchPages
--- One step of a search without an index: the matching jobs in some pages of the table, from the last to the first.
--- $1 type or subsystem, $2 subject, $3 state (each '' for any), $4 at most, $5 first page, $6 the row after the last
-select ctid::text as position, true as matches, subsystem, key, type,
-    coalesce(gaia.wait_of(subsystem, key, not_before), state) as state, attempt, subject, created_at
-from gaia.job
-where ctid >= format('(%s,0)', $5::int8)::tid and ctid < $6::text::tid
-  and $1::text in ('', type, subsystem) and $2::text in ('', subject) and $3::text in ('', state)
-order by ctid desc
-limit $4;
-
--- name: searchKeys
--- One step of a search along a primary key. It also returns the jobs that do not match, so that the next step can skip them.
--- $1 type or subsystem, $2 subject, $3 state (each '' for any), $4 at most, $5 the index, $6 the start of the key,
--- $7, $8 subsystem and key of the job before the first
-with candidate as (
-    select j.subsystem, j.key
-    from gaia.job_subsystem s
-    cross join lateral (
-        select subsystem, key from gaia.job
-        where subsystem = s.name and key >= $6::text and key > case when s.name = $7::text then $8::text else '' end
-        order by key
-        limit $4
-    ) j
-    where $5::text = 'keys' and s.name >= $7 and split_part($1::text, '.', 1) in ('', s.name) and starts_with(j.key, $6)
-    union all
-    (select subsystem, key from gaia.discarded_job where $5 = 'discarded' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
-    union all
-    (select subsystem, key from gaia.scheduled_job where $5 = 'scheduled' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
-    union
-    (select distinct subsystem, key from gaia.dependency
-        where $5 = 'scheduled' and state in ('waiting', 'blocked') and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
-    union all
-    (select distinct subsystem, key from gaia.dependency
-        where $5 = 'blocked' and state = 'blocked' and (subsystem, key) > ($7, $8) order by 1, 2 limit $4)
-    order by 1, 2
-    limit $4
-)
-select c.subsystem || '/' || c.key as position,
-    ($1 in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state, w.wait) and j.key = c.key) is true
-        as matches,
-    j.subsystem, j.key, j.type, coalesce(w.wait, j.state) as state, j.attempt, j.subject, j.created_at
-from candidate c
-left join gaia.job j on j.subsystem = c.subsystem and j.key = c.key
-cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
-order by c.subsystem, c.key;
-
--- name: searchRun
--- One step of a search along the jobs of a run. As `SQL.searchKeys`, but $5 is the run, and $9 is when the job before the first was
--- created, in microseconds.
-select gaia.microseconds(j.created_at) || '/' || j.subsystem || '/' || j.key as position,
-    ($1::text in ('', j.type, j.subsystem) and $2::text in ('', j.subject) and $3::text in ('', j.state, w.wait)
-        and starts_with(j.key, $6)) is true as matches,
-    j.subsystem, j.key, j.type, coalesce(w.wait, j.state) as state, j.attempt, j.subject, j.created_at
-from (
-    select * from gaia.job
-    where run = $5 and (created_at, subsystem, key) > (gaia.moment($9), $7, $8)
-    order by created_at, subsystem, key
-    limit $4
-) j
-cross join lateral (select gaia.wait_of(j.subsystem, j.key, j.not_before) as wait) w
-order by j.created_at, j.subsystem, j.key;
+-- name: searchJobs
+-- $1 filter, $2 whether the oldest come first, $3 microseconds and $4 hash of the cursor, $5 jobs at most, $6 how many to count, $7 seconds
+select * from gaia.search_jobs($1::text::jsonb, $2, $3, $4, $5::int8::int4, $6, $7::float8 * interval '1 second');
 
 -- name: counts
 -- The number of jobs in each state. $1 subsystem
@@ -275,6 +217,8 @@ select
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     (select count(*) from (select from gaia.scheduled_job where reason = 'held' limit $2) a)::int8 as held,
     (select count(*) from (select from gaia.discarded_job limit $2) d)::int8 as discarded_jobs,
+    (select count(*) from (select from gaia.indeterminate_job limit $2) i)::int8 as indeterminate_jobs,
+    (select subsystem || '/' || key from gaia.indeterminate_job order by subsystem, key limit 1) as indeterminate_job,
     (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2 limit $2) b)::int8
         as blocked_jobs,
     (select subsystem || '/' || key from gaia.dependency where state = 'blocked' order by subsystem, key limit 1) as blocked_job,

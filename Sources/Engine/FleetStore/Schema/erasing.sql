@@ -122,10 +122,11 @@ end $$;
 create or replace trigger job_attempt before update of output, progress on gaia.job
 for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
 
--- Removes the texts of an erased job from its steps, its signals and the steps that have called it.
+-- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
 create or replace function gaia.erase_steps(j gaia.job) returns void
 language plpgsql as $$
 begin
+    delete from gaia.job_log where key = j.key and subsystem = j.subsystem;
     update gaia.step set state = 'erased', output = null
     where key = j.key and subsystem = j.subsystem and state = 'succeeded' and output <> 'null';
     update gaia.step set output = gaia.erased_output(state, output)
@@ -285,7 +286,7 @@ begin
     ), failures as (
         delete from gaia.discarded_job d using erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'cancelled'
     )
-    update gaia.discarded_job d set message = '(erased)'
+    update gaia.discarded_job d set message = '(erased)', host = '', fingerprint = gaia.fingerprint(d.type, d.code, '', '(erased)')
     from erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'discarded';
     perform pg_notify('gaia_scheduled_job', ''), pg_notify('gaia_control', '');
     return coalesce(cardinality(keys), 0);

@@ -1,42 +1,5 @@
 -- The rules that all statements about jobs and job types share, and the triggers of their tables.
 
--- Identifies the cause of a failure by the job's type, the error's code, and its message without the parts that differ from job
--- to job: quoted text, long hexadecimal words, and numbers.
-create or replace function gaia.fingerprint(type text, code text, message text) returns text
-language sql immutable as $$
-    select left(encode(sha256(convert_to(
-        type || chr(10) || code || chr(10) || left(
-            regexp_replace(
-                regexp_replace(
-                    regexp_replace(message, '''[^'']*''|"[^"]*"', '…', 'g'),
-                    '\m[0-9a-f]{4,}(-?[0-9a-f]{4,})+\M', '#', 'gi'),
-                '[0-9]+', '#', 'g'),
-            300), 'UTF8')), 'hex'), 8)
-$$;
-
--- Adds a discarded job to gaia.discarded_job. A trigger does this, so no statement can forget it.
-create or replace function gaia.note_discarded_job() returns trigger language plpgsql as $$
-declare
-    error jsonb := new.errors -> -1;
-begin
-    -- An operator decided this, so no operator has to look at it.
-    if error ->> 'kind' = 'resolved' then
-        return null;
-    end if;
-    insert into gaia.discarded_job (subsystem, key, type, fingerprint, kind, code, message, attempt, worker)
-    values (
-        new.subsystem, new.key, new.type,
-        gaia.fingerprint(new.type, coalesce(error ->> 'code', ''), coalesce(error ->> 'message', '')),
-        coalesce(error ->> 'kind', ''), coalesce(error ->> 'code', ''), left(coalesce(error ->> 'message', ''), 1000),
-        coalesce((error ->> 'attempt')::integer, new.attempt), coalesce(error ->> 'worker', ''))
-    on conflict (subsystem, key) do update
-    set type = excluded.type, fingerprint = excluded.fingerprint, kind = excluded.kind, code = excluded.code,
-        message = excluded.message, attempt = excluded.attempt, worker = excluded.worker, at = now();
-    return null;
-end $$;
-create or replace trigger job_discarded after update of state on gaia.job
-    for each row when (new.state = 'discarded' and old.state <> 'discarded') execute function gaia.note_discarded_job();
-
 -- A cancelled job keeps the time of its end, even if an update clears it.
 create or replace function gaia.keep_end() returns trigger
 language plpgsql as $$
@@ -235,6 +198,20 @@ begin
     return (select token from gaia.backlog_clock where subsystem = the_subsystem);
 end $$;
 
+-- The time in a message, which is from the clock of its producer or the broker. One that cannot be right counts as none.
+create or replace function gaia.publish_time(sent timestamptz) returns timestamptz
+language sql stable as $$
+    select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
+$$;
+
+-- For a job's first attempt: how many microseconds the job has waited. Without a publish time, only its time in the ledger is known.
+create or replace function gaia.first_wait(created timestamptz, queued timestamptz, started timestamptz, claimed timestamptz)
+returns bigint
+language sql immutable as $$
+    select case when started = claimed then
+        (date_part('epoch', started - case when isfinite(queued) then queued else nullif(created, started) end) * 1e6)::bigint end
+$$;
+
 -- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
 -- cancel it or its run, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated
 -- without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
@@ -243,7 +220,7 @@ create or replace function gaia.claim_of(
 returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
-    finished_at timestamptz, errors jsonb)
+    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz)
 language sql stable as $$
     select case when has_ended then (free).state when cause = 'cancelled' then cause when cause = 'deadline' then 'discarded'
             when cause = 'step' then 'indeterminate' else 'running' end,
@@ -253,9 +230,12 @@ language sql stable as $$
         me, my_epoch, now(), coalesce(j.due_at, case when j.claimed_at is null then j.not_before end), null::timestamptz,
         null::timestamptz, is_repeatable, (free).crashes, case when has_ended or cause is not null then now() end,
         case when has_ended or cause is null then (free).errors
-            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end
+            else gaia.with_error((free).errors, gaia.error_of(j.subsystem, j.key, cause, (free).attempt, null, j.run)) end,
+        case when has_started or j.replayed_at is null and j.queued_at is not null then j.queued_at
+            else least(greatest(j.created_at, j.replayed_at, coalesce(j.due_at, j.not_before)), now()) end,
+        case when has_started then j.started_at else now() end
     from (
-        select *, (free).finished_at is not null as has_ended
+        select *, (free).finished_at is not null as has_ended, j.started_at >= coalesce(j.replayed_at, '-infinity') as has_started
         from (
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
                 case when j.steps_started > 0 then 'step'
@@ -306,7 +286,7 @@ begin
     ), claimed as (
         update gaia.job j
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors) = (
+            finished_at, errors, queued_at, started_at) = (
                 select * from gaia.claim_of(j, l.worker, l.epoch, l.is_cancelled, lowest_token, l.attempts_max, l.repeatable)),
             alone = l.priority = 2000
         from locked l
@@ -365,6 +345,19 @@ begin
     return cardinality(the_keys);
 end $$;
 revoke execute on function gaia.free_keys from public;
+
+-- The next job with this key must not get the old log. It runs once for a statement, since retention deletes thousands of jobs at a time.
+create or replace function gaia.delete_logs() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    delete from gaia.job_log
+    where ctid = any (array(
+        select l.ctid from gone g, lateral (select ctid from gaia.job_log where key = g.key and subsystem = g.subsystem offset 0) l));
+    return null;
+end $$;
+create or replace trigger job_logs after delete on gaia.job referencing old table as gone
+for each statement execute function gaia.delete_logs();
+revoke execute on function gaia.delete_logs from public;
 
 -- The subsystems that have queues.
 create or replace view gaia.known_subsystem as select name, mode from gaia.subsystem where since is not null;

@@ -94,7 +94,7 @@ create table gaia.job (
     group_name text,
     -- Whether the group goes on if this job fails for good.
     group_skips boolean not null default false,
-    -- Its position in the backlog when its run was cancelled. A retry of the run restores that order.
+    -- Its position in the backlog when its run or a bulk action cancelled it. A retry of the run restores that order.
     group_position bigint,
     -- The quiet time and the longest delay of a debounced job.
     debounce interval,
@@ -125,6 +125,10 @@ create table gaia.job (
     -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
     deadline interval,
     deadline_at timestamptz,
+    -- When it began to wait for its first attempt, and when that was claimed. A replay starts both again. For a job that came as a
+    -- message, the wait begins at the time in the message, or at '-infinity' if it has none: see gaia.publish_time.
+    queued_at timestamptz,
+    started_at timestamptz,
     claimed_at timestamptz,
     -- When an operator ran the job again. Its age counts from then.
     replayed_at timestamptz,
@@ -169,8 +173,11 @@ create table gaia.job (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
+-- The order of a search: see search.sql. The condition always holds. It keeps other statements from using this index.
+create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
 -- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
-create index job_subject on gaia.job (subject) where subject is not null;
+create index job_subject on gaia.job (subject text_pattern_ops, created_at, hashtextextended(key, hashtext(subsystem)))
+    where subject is not null;
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
 -- With this condition, no statement about one run can use it.
 create index job_run_recent on gaia.job (created_at, run) where run <> '';
@@ -244,17 +251,44 @@ create table gaia.discarded_job (
     subsystem text not null,
     key text not null,
     type text not null,
-    -- Jobs that failed for the same cause have the same fingerprint: see gaia.fingerprint.
+    -- The names of its subgroup and its cause: see gaia.fingerprint.
     fingerprint text not null,
+    cause text not null generated always as (left(fingerprint, 12)) stored,
     kind text not null,
     code text not null,
+    -- Empty if the job names none.
+    host text not null,
     message text not null,
     attempt integer not null,
     worker text not null,
     at timestamptz not null default now(),
+    -- The job's, for searches.
+    created_at timestamptz not null default now(),
     primary key (subsystem, key)
 );
-create index discarded_job_cause on gaia.discarded_job (fingerprint, at);
+create index discarded_job_created on gaia.discarded_job (created_at, hashtextextended(key, hashtext(subsystem)));
+create index discarded_job_cause on gaia.discarded_job (cause, at);
+create index discarded_job_subgroup on gaia.discarded_job (fingerprint, at);
+
+-- How many rows of gaia.discarded_job each cause and each subgroup has, in all and by minute. Only the leader writes it.
+create table gaia.cause_count (
+    -- For a subgroup, its cause. For a cause, its type; its total is also listed under ''.
+    parent text not null,
+    name text not null,
+    -- 'infinity' for the total.
+    minute timestamptz not null,
+    jobs bigint not null,
+    primary key (parent, name, minute)
+);
+create index cause_count_largest on gaia.cause_count (parent, jobs desc, name) where minute = 'infinity';
+create index cause_count_recent on gaia.cause_count (minute) where length(name) = 12 and minute < 'infinity';
+
+-- Changes of those counts that the leader has not folded yet. So no two jobs wait for the same row.
+create table gaia.cause_change (type text not null, fingerprint text not null, minute timestamptz not null, jobs integer not null)
+with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
+
+-- Jobs in that state, so that alarms find them without a scan of all jobs.
+create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
 
 -- Job types that the fleet knows. Workers report them when they start, and they stay known after the workers are gone. So jobs
 -- that wait for a worker can be reported, and a job that no worker can run is refused before it is enqueued.
@@ -447,7 +481,7 @@ create table gaia.cron (
 );
 create index cron_due on gaia.cron (next_at) where not paused;
 
--- The jobs of a schedule that may not have ended. Failed jobs stay here, because an operator can run them again; retention removes
+-- The jobs of a schedule that may not have ended. Discarded jobs stay here, because an operator can run them again; retention removes
 -- the others. There is no foreign key: a schedule that is removed and added again must still see its running job.
 create table gaia.cron_job (
     name text not null,
@@ -455,6 +489,23 @@ create table gaia.cron_job (
     key text not null,
     primary key (name, subsystem, key)
 );
+
+-- How the latest runs of each schedule went. The rows outlive the jobs. See gaia.judge_cron_runs.
+create table gaia.cron_result (
+    run text primary key,
+    name text not null references gaia.cron on delete cascade,
+    at timestamptz not null default clock_timestamp(),
+    state text not null default 'running' check (state in ('running', 'succeeded', 'failed', 'cancelled', 'unknown')),
+    -- The job that made the run fail or count as cancelled, and its error code.
+    subsystem text,
+    key text,
+    code text,
+    -- When the leader last looked at the jobs, and when it looks again. Null if the jobs are gone.
+    checked_at timestamptz not null default '-infinity',
+    check_at timestamptz default now()
+);
+create index cron_result_latest on gaia.cron_result (name, at);
+create index cron_result_due on gaia.cron_result (check_at) where check_at is not null;
 
 -- The latest ticks of each schedule that created no job. docs/schedules.md explains the reasons.
 create table gaia.cron_skip (
@@ -513,26 +564,59 @@ create table gaia.operator_action (
 create index operator_action_target on gaia.operator_action (target, id);
 create index operator_action_age on gaia.operator_action (at);
 
--- The replay of discarded jobs with one cause, in growing waves. The leading dispatcher advances it.
-create table gaia.group_replay (
-    id bigint generated always as identity primary key,
-    fingerprint text not null,
+-- Replays, cancels or drops the jobs that match a filter: see bulk.sql.
+create table gaia.bulk_action (
+    -- Random, so that an old form names no other action after a restore.
+    id text primary key default left(md5(gen_random_uuid()::text), 12),
+    verb text not null check (verb in ('replay', 'cancel', 'drop')),
+    -- A `JobFilter`. Null if it named a person who is erased.
+    filter jsonb,
+    includes_cleanup boolean not null default false,
     actor text not null,
-    -- Only jobs that were discarded before this time: the operator has not seen later ones.
-    cutoff timestamptz not null,
-    -- Null for all.
-    jobs_max bigint check (jobs_max > 0),
-    state text not null default 'running' check (state in ('running', 'done', 'failed', 'stopped')),
-    waves integer not null default 0,
-    replayed bigint not null default 0,
-    -- The jobs of the last wave, and the one that failed again, as SUBSYSTEM/KEY.
-    wave text[] not null default '{}',
+    -- 'ready': it is counted, and waits to be started. 'failed': a replayed job has failed again.
+    state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),
+    search_cursor text not null default '',
+    -- What was counted: the jobs with their types and states, and the other matches by gaia.bulk_objection.
+    jobs bigint not null default 0,
+    types text[] not null default '{}',
+    states jsonb not null default '{}',
+    left_alone jsonb not null default '{}',
+    -- The jobs whose subject is longer than that of the filter, and at least how many other jobs a cancel or a drop would cancel.
+    longer_subjects bigint not null default 0,
+    downstream bigint not null default 0,
+    -- Whether there were more jobs than one action takes.
+    is_cut boolean not null default false,
+    -- The message of cancelled jobs.
+    reason text not null default 'cancelled by an operator',
+    -- The jobs that it has acted on, and those that had changed since the count.
+    changed bigint not null default 0,
+    skipped bigint not null default 0,
+    -- Whether a replay goes on past failures, and its jobs by gaia.wave_verdict. Jobs are written as SUBSYSTEM/KEY.
+    continues boolean not null default false,
+    passed bigint not null default 0,
+    failures bigint not null default 0,
     failed_job text,
-    started_at timestamptz not null default now(),
-    unique (fingerprint, cutoff)
+    waves integer not null default 0,
+    -- The jobs that the replay waits for.
+    wave text[] not null default '{}',
+    -- False once it has ended and its rows in gaia.bulk_job are deleted.
+    has_rows boolean not null default true,
+    created_at timestamptz not null default now(),
+    changed_at timestamptz not null default now()
 );
+create index bulk_action_open on gaia.bulk_action (state) where has_rows;
+create index bulk_action_age on gaia.bulk_action (created_at);
 
-create unique index group_replay_running on gaia.group_replay (fingerprint) where state = 'running';
+-- The jobs that a bulk action has counted and not yet acted on, in its order.
+create table gaia.bulk_job (
+    action text not null,
+    place bigint[] not null,
+    subsystem text not null,
+    key text not null,
+    -- When the job was created or last replayed. With another time, it is no longer what was counted.
+    since timestamptz not null,
+    primary key (action, place, subsystem, key)
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);
 
 -- Events that must not be lost. A transaction writes them with the change that they report. The leading dispatcher publishes them
 -- to gaia.events, and deletes them when the broker has confirmed them. So each is published at least once.
@@ -546,6 +630,63 @@ create table gaia.outbox (
     subject text not null,
     data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- History: see counting.sql.
+
+-- What has happened to the jobs of a type, a subsystem, or '*' for the whole fleet, in one minute, hour or day (UTC).
+create table gaia.history (
+    step_s integer not null,
+    at timestamptz not null,
+    scope text not null,
+    succeeded bigint not null default 0,
+    -- Attempts that failed and are retried.
+    retried bigint not null default 0,
+    discarded bigint not null default 0,
+    cancelled bigint not null default 0,
+    indeterminate bigint not null default 0,
+    -- How many waits and attempts were timed, and their sums.
+    waits bigint not null default 0,
+    wait_s double precision not null default 0,
+    runs bigint not null default 0,
+    run_s double precision not null default 0,
+    -- The buckets of `LatencyCounts` that are not empty, each as count * 256 + bucket.
+    wait_buckets bigint[],
+    run_buckets bigint[],
+    primary key (step_s, at, scope)
+) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
+
+-- What the leader has not added to gaia.history yet. Others only append, so nobody waits for a shared row.
+create table gaia.history_entry (
+    id bigint generated always as identity primary key,
+    at timestamptz not null default clock_timestamp(),
+    type text not null,
+    succeeded bigint not null default 0,
+    retried bigint not null default 0,
+    discarded bigint not null default 0,
+    cancelled bigint not null default 0,
+    indeterminate bigint not null default 0,
+    waits bigint not null default 0,
+    wait_s double precision not null default 0,
+    runs bigint not null default 0,
+    run_s double precision not null default 0,
+    wait_buckets bigint[],
+    run_buckets bigint[]
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- The last report of each process that counts jobs. So a report that is sent again is added once.
+create table gaia.history_sender (
+    id bigint primary key,
+    report bigint not null,
+    at timestamptz not null default now()
+) with (fillfactor = 50);
+
+-- When the first worker of each release registered for a subsystem.
+create table gaia.release (
+    subsystem text not null,
+    name text not null,
+    at timestamptz not null default now(),
+    primary key (subsystem, name)
+);
 
 -- Workflows: see workflows.sql.
 
@@ -617,6 +758,22 @@ create table gaia.step (
     primary key (key, subsystem, name)
 ) with (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02);
 create index step_child on gaia.step (child_key) where child_key is not null;
+
+-- What the attempts of a job have logged: see Queries/logs.sql.
+create table gaia.job_log (
+    subsystem text not null,
+    key text not null,
+    -- Counts the lines of all attempts, also those that were left out.
+    number bigint not null,
+    -- The claim that wrote it, and its number among the lines of that claim.
+    token bigint not null,
+    line bigint not null,
+    at timestamptz not null,
+    attempt integer not null,
+    level text not null,
+    text text not null,
+    primary key (key, subsystem, number)
+) with (autovacuum_vacuum_scale_factor = 0.02);
 
 -- A signal stays after it was read, so that a repeat is recognised. Its job need not exist.
 create table gaia.signal (

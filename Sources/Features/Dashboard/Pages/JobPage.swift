@@ -20,7 +20,7 @@ extension DashboardPages {
         )
     }
 
-    private func record() async throws -> JobRecord {
+    func record() async throws -> JobRecord {
         let job = try identity()
         guard let record = try await store.job(job.key, subsystem: job.subsystem).first else { throw missing }
         return record
@@ -30,12 +30,13 @@ extension DashboardPages {
         let record = try await record()
         guard let job = try await store.diagnostics(of: record.identity) else { throw missing }
         let isHidden = settings.hides(record.type)
-        let explainer = JobExplainer(
+        var explainer = JobExplainer(
             store: store, parts: dashboard.setup.status, hidesMessages: isHidden
         ) { name in
             let broker = await dashboard.watch.use().read().snapshot.broker
             return broker.fault == nil ? broker.content?.queues.first { $0.name == name } : nil
         }
+        explainer.namesCommands = false
         let explanation = try await explainer.explain(record, job, listsSteps: false)
         let actions = try await store.actions(on: record.identity.description, atMost: Self.rowsMax)
         let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
@@ -48,6 +49,7 @@ extension DashboardPages {
         let isLarge =
             (tree.upstream + tree.downstream).contains { $0.count > 1_000 } || record.summary.stepCount > 1_000
         let signals = try await signalForms(record)
+        let log = try await log(of: record)
         // The job can end between the two queries.
         let isSettled = job.state.isFinal && job.state.rawValue == record.state
         return WebPage(
@@ -57,7 +59,7 @@ extension DashboardPages {
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
                 \(if: job.state == .indeterminate && isOperator, resolver(record))
                 \(stepList)\(if: job.state == .discarded && isOperator, replayFromStep(record))\(unreadSignals(of: record))
-                \(signals)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
+                \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Timeline", timeline(explanation)))</div>
                 <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
                 \(HTML.section("Details", details(record)))</div></div>
@@ -68,7 +70,7 @@ extension DashboardPages {
     func jobDocument() async throws -> PageResponse {
         let record = try await record()
         if settings.hides(record.type) {
-            throw PageError("This type is hidden for you. Use gaia job show.", status: 403)
+            throw PageError("This type is hidden for you.", status: 403)
         }
         if let name = fields["step"] {
             let steps =
@@ -89,8 +91,8 @@ extension DashboardPages {
 
     private func details(_ record: JobRecord) -> HTML {
         func text(_ value: String?) -> HTML? { value.map { "\($0, max: 400)" } }
-        func search(_ name: String, _ value: String?) -> HTML? {
-            value.map { "<a href='\(address("/jobs", [name: $0]))'>\($0, max: 400)</a>" }
+        let subject: HTML? = record.subject.map {
+            "<a href='\(address("/jobs", ["subject": $0, "exact": "true"]))'>\($0, max: 400)</a>"
         }
         func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
         let priority = (record.isUrgent ? ["urgent"] : []) + (record.priority == 0 ? [] : [String(record.priority)])
@@ -98,7 +100,7 @@ extension DashboardPages {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
         let facts: [(name: String, value: HTML?)] = [
-            ("Type", search("type", record.type)), ("Subject", personal(search("subject", record.subject))),
+            ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(subject)),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)),
             ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),
@@ -207,7 +209,7 @@ extension DashboardPages {
         if let payload {
             // A changed address could send the rest of the payload anywhere.
             if settings.hides(record.type) {
-                throw PageError("This payload is hidden. Use gaia dead replay to change it.", status: 403)
+                throw PageError("This payload is hidden for you, so you cannot change it.", status: 403)
             }
             question += " The old payload is not kept. \(try await check(payload, type: record.type))"
         }
@@ -243,7 +245,7 @@ extension DashboardPages {
             question:
                 "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled."
         ) {
-            try await store.dropDiscarded(.job(key: job.key, subsystem: job.subsystem)) > 0
+            try await store.dropDiscarded([job]) > 0
                 ? "The job was removed from the failures." : "The job was no longer among the failures."
         }
     }

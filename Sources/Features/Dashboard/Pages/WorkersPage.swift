@@ -22,7 +22,7 @@ extension DashboardPages {
             ["Worker", "State", "Slots", "Doing"] + (isBrief ? [] : ["#Processed/s", "#Last report", ""]),
             rows.filter { !$0.record.isRelay },
             empty: state.snapshot.ledger.content == nil
-                ? "The database has not answered yet." : "No workers found. Start one with <code>gaia worker</code>.",
+                ? "The database has not answered yet." : "No workers found.",
             bytesMax: isBrief ? 3_000 : 60_000
         ) { row in
             let worker = row.record
@@ -53,7 +53,9 @@ extension DashboardPages {
 
     private func work(of row: FleetFrame.WorkerRow, _ isBrief: Bool) -> HTML {
         let busy = row.record.load.filter { $0.busy > 0 }.map { "\($0.busy) × \($0.name)" }
-        let notes = isBrief ? [] : ["serves " + row.record.subsystems.joined(separator: ", ")] + row.notices
+        // A notice can name a host.
+        let notices = row.notices.filter { !settings.hides(String($0.prefix { $0 != ":" })) }
+        let notes = isBrief ? [] : ["serves " + row.record.subsystems.joined(separator: ", ")] + notices
         return """
             \(busy.isEmpty ? "idle" : busy.joined(separator: ", "), max: 200)\
             \(for: notes.prefix(Self.linesMax), { "<small>\($0, max: 300)</small>" })

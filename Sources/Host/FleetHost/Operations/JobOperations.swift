@@ -1,4 +1,5 @@
 import FleetModel
+import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
@@ -51,6 +52,23 @@ extension OperationContext {
         let found = visible(try await jobs(key, in: subsystem))
         guard found.isEmpty, subsystem == nil, let job = JobIdentity(key) else { return found }
         return visible(try await jobs(job.key, in: job.subsystem))
+    }
+
+    /// The filter with these ``JobFilter/fields``. It matches only jobs that the caller can read one by one.
+    package func filter(_ fields: [String: String]) throws -> JobFilter {
+        var filter: JobFilter
+        do { filter = try JobFilter(fields: fields) } catch { throw Problem.badRequest(error.description) }
+        guard let caller else { return filter }
+        let hidden =
+            try pages?.hiddenTypes
+            ?? settings.settings(PageSettings.self).hiddenTypes + settings.features.all.flatMap(\.privateTypes)
+        filter.access.readable = pages == nil ? caller.scopes(of: "read") : []
+        filter.access.user = confinedUser
+        filter.access.keyPrefix = confinedUser == nil ? nil : ownKey("")
+        filter.access.internalTypes = settings.features.all.flatMap(\.internalTypes)
+        filter.access.seesAll = has(.view)
+        filter.access.hidden = hidden.map { $0 == "all" ? "*" : $0 }
+        return filter
     }
 
     /// Requires a grant of this kind for the subsystem or for one of its types, before the type of a job is known.
@@ -122,68 +140,6 @@ package struct FindJobs: FleetOperation {
     }
 }
 
-/// One step of a ``JobSearch``.
-package struct ListJobs: FleetOperation {
-    package struct Answer: Codable, Sendable {
-        package let jobs: [Summary]
-        /// The value of `after` that continues the search. Nil at its end.
-        package let next: String?
-    }
-
-    /// Some members of ``JobRecord/document``.
-    package struct Summary: Codable, Sendable {
-        package let subsystem, key, type, state: String
-        package let wait, subject: String?
-        package let attempt: Int
-        package let createdAt: String
-
-        enum CodingKeys: String, CodingKey {
-            case subsystem, key, type, state, wait, subject, attempt
-            case createdAt = "created_at"
-        }
-    }
-
-    package static let endpoint = Endpoint(
-        .get, "/v1/jobs", needs: .grant(.view), members: ["key", "type", "subject", "run", "state", "after"])
-    private static let searchTime: Duration = .milliseconds(100)
-    let key, type, subject, run, state: String?
-    package var after: String?
-
-    package init(key: String?, type: String?, subject: String?, run: String? = nil, state: String?) {
-        (self.key, self.type, self.subject, self.run, self.state) = (key, type, subject, run, state)
-    }
-
-    package func run(in context: OperationContext) async throws -> Answer {
-        let states = JobState.allCases.map(\.rawValue) + JobSearch.waits
-        guard states.contains(state ?? "blocked") else {
-            throw Problem.badRequest("the state must be one of \(states.joined(separator: ", "))")
-        }
-        guard ![key, type, subject, run, after].contains(where: { $0?.utf8.contains(0) == true }) else {
-            throw Problem.badRequest("a filter cannot contain a NUL character")
-        }
-        let search = JobSearch(
-            key: key ?? "", type: type ?? "", subject: subject ?? "", run: run ?? "",
-            state: state.flatMap { JobState(rawValue: $0) },
-            wait: JobSearch.waits.first { $0 == state })
-        let found: JobSearch.Answer
-        do {
-            found = try await context.store.search(search, after: after, within: Self.searchTime)
-        } catch  where DatabaseFault.isData(error) || error is InvalidRunCursor {
-            throw Problem.badRequest("'after' must be the 'next' of the same search")
-        }
-        let hidden = Set(found.jobs.map(\.type)).filter(context.hides)
-        // A match would tell the subject of a hidden job.
-        let jobs = found.jobs.filter { search.subject.isEmpty || !hidden.contains($0.type) }.map { job in
-            let waits = JobState(rawValue: job.state) == nil
-            return Summary(
-                subsystem: job.identity.subsystem, key: job.identity.key, type: job.type,
-                state: waits ? JobState.scheduled.rawValue : job.state, wait: waits ? job.state : nil,
-                subject: hidden.contains(job.type) ? nil : job.subject, attempt: job.attempt, createdAt: job.createdAt)
-        }
-        return Answer(jobs: jobs, next: found.next)
-    }
-}
-
 package struct CancelJob: FleetOperation {
     package struct Answer: Codable, Sendable {
         package let subsystem, key: String
@@ -244,7 +200,7 @@ package struct CancelJob: FleetOperation {
     }
 }
 
-/// Runs a failed job again. The answer is its record.
+/// Runs a discarded job again. The answer is its record.
 package struct ReplayJob: FleetOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/replay", needs: .grant(.operate),
@@ -271,7 +227,7 @@ package struct ReplayJob: FleetOperation {
         guard let record = try await context.job(subsystem, key).record else {
             throw Problem(
                 .notFound,
-                "the ledger has no job \(subsystem)/\(key); to see the failed jobs: gaia job list --state discarded")
+                "the ledger has no job \(subsystem)/\(key); to see the discarded jobs: gaia job list --state discarded")
         }
         try context.settings.features.require(subsystems: [subsystem])
         let changed = try await changedPayload(of: record, context)
@@ -318,87 +274,68 @@ package struct ReplayJob: FleetOperation {
     }
 }
 
-/// The failed jobs by cause, latest first.
+/// The discarded jobs by cause, the largest first.
 package struct ListFailures: FleetOperation {
-    package struct Answer: Codable, Sendable { package let groups: [Group] }
+    package struct Answer: Codable, Sendable {
+        package let groups: [Group]
+        /// The offset of the next page, if there is one.
+        package let next: Int?
+    }
 
     package struct Group: Codable, Sendable {
         package let group, type, cause: String
         /// Nil if the caller cannot read the jobs of the type.
-        package let message: String?
+        package var host, message: String?
         package let count: Int
-        package let first, last: String?
+        package var first, last: String?
+        /// The jobs of each of the last 24 hours.
+        package var trend: [Int]?
+        /// The largest.
+        package var subgroups: [Group] = []
 
-        package init(
-            group: String, type: String, cause: String, message: String?, count: Int, first: String?, last: String?
-        ) {
-            (self.group, self.type, self.cause, self.message) = (group, type, cause, message)
-            (self.count, self.first, self.last) = (count, first, last)
+        package init(group: String, type: String, cause: String, message: String?, count: Int) {
+            (self.group, self.type, self.cause, self.message, self.count) = (group, type, cause, message, count)
+        }
+
+        fileprivate init(_ jobs: DiscardedGroup, isHidden: Bool) {
+            self.init(
+                group: "d-\(jobs.name)", type: jobs.type, cause: "\(jobs.kind) \(jobs.code)",
+                message: isHidden ? nil : jobs.message, count: jobs.count)
+            host = isHidden || jobs.host.isEmpty ? nil : jobs.host
+            (first, last, trend) = (jobs.first, jobs.last, jobs.trend)
+            subgroups = jobs.subgroups.map { Group($0, isHidden: isHidden) }
         }
     }
 
-    package static let endpoint = Endpoint(.get, "/v1/failures", needs: .grant(.view))
-    /// Over HTTP, the most causes to look at.
-    private static let causesMax = 2_000
+    package static let endpoint = Endpoint(
+        .get, "/v1/failures", needs: .grant(.view), members: ["of"], numbers: ["offset", "limit"])
+    package static let limitMax = 100
+    package static let offsetMax = 25_000
+    /// A type, for only its causes; or a cause, for its subgroups.
+    let of: String?
+    let offset, limit: Int?
 
-    package init() {}
+    package init(of: String? = nil, offset: Int? = nil, limit: Int? = nil) {
+        (self.of, self.offset, self.limit) = (of, offset, limit)
+    }
 
     package func run(in context: OperationContext) async throws -> Answer {
         // Messages can be about the jobs of other users.
         if context.confinedUser != nil { try context.require(.operate) }
-        let isBounded = context.caller != nil
-        let groups = try await context.store.discardedGroups(
-            causesMax: isBounded ? Self.causesMax : nil, countMax: isBounded ? FleetOverview.countMax : nil)
-        return Answer(
-            groups: groups.map {
-                Group(
-                    group: "d-\($0.fingerprint)", type: $0.type, cause: "\($0.kind) \($0.code)",
-                    message: context.hides($0.type) ? nil : $0.message, count: $0.count, first: $0.first, last: $0.last)
-            })
-    }
-}
-
-/// Lets the leading dispatcher replay the failed jobs with one cause, in waves.
-package struct ReplayGroup: FleetOperation {
-    package struct Answer: Codable, Sendable { package let group: String }
-
-    package static let endpoint = Endpoint(
-        .post, "/v1/failures/{group}/replay", needs: .grant(.operate), members: ["limit"])
-    let group: String
-    let limit: Int?
-    /// Microseconds since 1970. A page sets it, because its reader has not seen the jobs that failed later.
-    let cutoff: Int64?
-
-    /// - Parameter group: such as `d-1a2b3c4d`.
-    package init(_ group: String, limit: Int? = nil, before cutoff: Int64? = nil) {
-        (self.group, self.limit, self.cutoff) = (group, limit, cutoff)
-    }
-
-    package var change: Change? { Change("replay group", on: group) }
-
-    package func run(in context: OperationContext) async throws -> Answer {
-        guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
-        let fingerprint = String(group.dropFirst(2))
-        guard group.hasPrefix("d-"), fingerprint.allSatisfy(\.isHexDigit),
-            let job = try await context.store.discardedJobs(.group(fingerprint), atMost: 1, withPayloads: false).first
-        else {
-            if cutoff != nil { throw Problem.wrongState("no failed jobs have this cause now") }
+        let (offset, limit) = (offset ?? 0, limit ?? 50)
+        guard (0...Self.offsetMax).contains(offset), (1...Self.limitMax).contains(limit) else {
             throw Problem(
-                .notFound, "there is no group of failed jobs '\(group.prefix(100))'; to see all: gaia dead list")
+                .unprocessableContent,
+                "'offset' must be from 0 to \(Self.offsetMax), and 'limit' from 1 to \(Self.limitMax)")
         }
-        try context.settings.features.require(subsystems: [job.identity.subsystem])
-        // Erasing a person does not reach the list of replays. Activity has the user.
-        let actor = context.caller?.user == nil ? context.actor : "a user"
-        let now = try await context.store.now()
-        let before = cutoff.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0) } ?? now
-        guard try await context.store.startReplay(of: fingerprint, by: actor, before: before, atMost: limit)
-        else {
-            throw Problem.wrongState("a replay of \(group) is running; wait for its end")
+        let cause = of.flatMap { DiscardedGroup.name(in: $0) }
+        if let of, cause?.contains("-") ?? ((try? JobType(validating: of)) == nil) {
+            throw Problem(.unprocessableContent, "'of' must be a type, or a cause such as d-1a2b3c4d5e6f")
         }
-        return Answer(group: group)
-    }
-
-    package func outcome(of _: Answer) -> String? {
-        "A replay of \(limit.map { "up to \(Format.jobs($0))" } ?? "all jobs") was started."
+        let groups = try await context.store.discardedGroups(
+            of: cause ?? of, offset: offset, atMost: limit + 1, subgroupsMax: 3)
+        return Answer(
+            groups: groups.prefix(limit).map { Group($0, isHidden: context.hides($0.type)) },
+            next: groups.count > limit ? offset + limit : nil)
     }
 }

@@ -1,0 +1,299 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import TestSupport
+import Testing
+
+@Suite("Bulk actions", .timeLimit(.minutes(30)))
+struct BulkActionTests {
+    @Test("A replay runs in waves, under the current leader only, and without jobs that failed after its count")
+    func waves() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(36, to: "acme")
+            try await ledger.end("key !~ '^acme-3[456]'", as: "discarded")
+            let id = try await ledger.start(.replay, JobFilter(subject: "acme"))
+            #expect(try await ledger.store.bulkAction(id)?.leftAlone == ["scheduled": 3])
+            #expect(try await !ledger.store.startBulkAction(id, by: "bo"))
+            try await ledger.end("key ~ '^acme-3[456]'", as: "discarded")
+            for size in [1, 5, 25, 2, 0] {
+                let term = try await ledger.store.beginTerm(name: "d")
+                try await ledger.store.advanceBulkActions(term: term - 1)
+                #expect(try await ledger.keys("queued").isEmpty)
+                for _ in 1...3 { try await ledger.store.advanceBulkActions(term: term) }
+                #expect(try await ledger.keys("queued").count == size)
+                try await ledger.end("state = 'queued'", as: "succeeded")
+            }
+            #expect(try await ledger.progress(id) == "done 33+0/33")
+            #expect(try await ledger.keys("discarded") == ["acme-34", "acme-35", "acme-36"])
+            #expect(try await ledger.lines("select key from gaia.bulk_job").isEmpty)
+        }
+    }
+
+    @Test("A replay stops at a failure, can continue past failures, and replays no job twice")
+    func failures() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(8, to: "acme")
+            try await ledger.end("true", as: "discarded")
+            let id = try await ledger.start(.replay, JobFilter())
+            // It was counted before the first one has run.
+            let other = try await ledger.count(.replay, JobFilter())
+            func fail() async throws {
+                try await ledger.lead()
+                try await ledger.end("state = 'queued'", as: "discarded")
+                try await ledger.lead()
+            }
+            for _ in 1...2 { try await fail() }
+            #expect(try await ledger.progress(id) == "failed 1+0/8")
+            #expect(try await !ledger.store.startBulkAction(id, by: "ada"))
+            #expect(try await ledger.store.startBulkAction(id, from: .failed, by: "ada", continues: true))
+            for _ in 1...2 { try await fail() }
+            #expect(try await ledger.progress(id) == "done 8+0/8")
+            #expect(try await ledger.store.bulkAction(id)?.failures == 8)
+
+            #expect(try await ledger.store.startBulkAction(other, by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(other) == "done 0+8/8")
+        }
+    }
+
+    @Test("A wave does not wait for a job that sleeps for a day, and a stopped action changes no more jobs")
+    func sleepAndStop() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for number in 1...7 { try await ledger.store.playAttempt("k\(number)", [:], then: .broken) }
+            let id = try await ledger.start(.replay, JobFilter())
+            try await ledger.lead()
+            #expect(try await ledger.keys("queued") == ["k1"])
+            try await ledger.store.playAttempt("k1", ["cool-off": .sleep(.seconds(86_400))], then: .suspend)
+            try await ledger.lead()
+            #expect(try await ledger.store.stopBulkAction(id))
+            try await ledger.end("state = 'queued'", as: "succeeded")
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "stopped 6+0/7")
+            #expect(try await ledger.keys("discarded") == ["k7"])
+        }
+    }
+
+    @Test("A cancel takes a group from its end, and leaves the group alone while a later job is locked")
+    func groups() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.seedBacklog("b", "c", "a", group: "order")
+            try await ledger.store.seedBacklog("single")
+            let id = try await ledger.start(.cancel, JobFilter())
+            try await ledger.pool.withConnection { application in
+                try await application.script("begin; select from gaia.job where key = 'c' for no key update")
+                try await ledger.lead()
+                #expect(try await ledger.keys("cancelled") == ["a", "single"])
+                try await application.script("rollback")
+            }
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "done 4+0/4")
+        }
+    }
+
+    @Test("A cancel spares clean-up jobs, and a job whose transaction commits after the count")
+    func cancel() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(700, to: "acme")
+            try await ledger.end("key = 'acme-1'", as: "indeterminate")
+            try await ledger.pool.script("update gaia.job set is_cleanup = true where key = 'acme-2'")
+            let id = try await ledger.pool.withConnection { application in
+                try await application.script(
+                    "begin; select gaia.enqueue_known('test.do.v1', '{}', 'late', subject => 'acme')")
+                let id = try await ledger.count(.cancel, JobFilter(subject: "acme"))
+                try await application.script("commit")
+                return id
+            }
+            #expect(try await ledger.store.bulkAction(id)?.leftAlone == ["indeterminate": 1, "clean-up": 1])
+            try await ledger.end("key = 'acme-3'", as: "succeeded")
+            #expect(try await ledger.store.startBulkAction(id, by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "done 697+1/698")
+            #expect(try await ledger.keys("scheduled") == ["acme-2", "late"])
+        }
+    }
+
+    @Test("A count tells how many jobs have a longer subject, and how many others would be cancelled")
+    func reach() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            _ = try await ledger.worker()
+            try await ledger.add(2, to: "c1")
+            try await ledger.add(3, to: "c10")
+            try await ledger.pool.script(
+                """
+                select gaia.enqueue_after('["test/c1-1", "test/c1-2"]', 'test.do.v1', '{}', 'own', subject => 'c1');
+                select gaia.enqueue_after('["test/own"]', 'test.do.v1', '{}', 'report');
+                select gaia.enqueue_after('["test/report"]', 'test.do.v1', '{}', 'mail');
+                """)
+            for (isExact, expected) in [(false, [6, 3, 2]), (true, [3, 0, 2])] {
+                let id = try await ledger.count(.cancel, JobFilter(subject: "c1", isExact: isExact))
+                let action = try #require(try await ledger.store.bulkAction(id))
+                #expect([action.jobs, action.longerSubjects, action.downstream] == expected)
+            }
+        }
+    }
+
+    @Test("A cancel of a whole type does not count the jobs that have ended, which can be millions")
+    func wholeType() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(5, to: "acme")
+            try await ledger.end("key in ('acme-1', 'acme-2')", as: "succeeded")
+            try await ledger.end("key = 'acme-3'", as: "indeterminate")
+            let action = try await ledger.store.bulkAction(ledger.count(.cancel, JobFilter(type: "test")))
+            #expect(action?.states == ["scheduled": 2] && action?.leftAlone == ["indeterminate": 1])
+        }
+    }
+
+    @Test("A replayed on_failure job waits for the job before it, and is not needed if that succeeds")
+    func cleanup() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            func judge() async throws {
+                let term = try await store.beginTerm(name: "d")
+                while try await store.followWakes(atMost: 100, term: term).followed > 0 {}
+            }
+            _ = try await ledger.worker()
+            try await store.playAttempt("charge", [:], then: .broken)
+            try await ledger.pool.script(
+                #"select gaia.enqueue_after('[{"job": "test/charge", "on_failure": true}]', 'test.do.v1', '{}', 'refund')"#
+            )
+            try await judge()
+            try await ledger.end("key = 'refund'", as: "discarded")
+            try await store.playAttempt("later", [:], then: .broken)
+            let id = try await ledger.start(.replay, JobFilter())
+            for key in ["charge", "later"] {
+                try await ledger.lead()
+                #expect(try await ledger.keys("queued") == [key])
+                try await ledger.end("key = '\(key)'", as: "succeeded")
+                try await judge()
+            }
+            try await ledger.lead()
+            #expect(try await ledger.keys("cancelled") == ["refund"])
+            #expect(try await ledger.progress(id) == "done 3+0/3")
+        }
+    }
+
+    @Test("A replay keeps the order of a group whose jobs have steps, and takes a child before its caller")
+    func order() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let call = StepWrite.call(document: #"{"type": "test.do.v1", "payload": {}, "key": "child"}"#)
+            try await ledger.store.playAttempt("first", ["call": call], then: .suspend)
+            try await ledger.add(1, to: "second")
+            try await ledger.pool.script("update gaia.job set group_name = 'g' where key <> 'child'")
+            for key in ["second-1", "child", "first"] { try await ledger.end("key = '\(key)'", as: "discarded") }
+            _ = try await ledger.count(.replay, JobFilter())
+            #expect(
+                try await ledger.lines("select key from gaia.bulk_job order by place") == [
+                    "child", "first", "second-1",
+                ])
+        }
+    }
+
+    @Test("The retry of a run restores the order of a group that a bulk action has cancelled")
+    func retriedRun() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.seedBacklog("b", "c", "a", group: "order")
+            try await ledger.pool.script("update gaia.job set run = 'r'")
+            _ = try await ledger.start(.cancel, JobFilter(run: "r"))
+            try await ledger.lead()
+            #expect(try await ledger.store.retryRun("r").retried == 3)
+            #expect(try await ledger.lines("select key from gaia.scheduled_job order by due_at") == ["b", "c", "a"])
+        }
+    }
+
+    @Test(
+        "A restore stops a replay, whose jobs may have run since the backup, and not a cancel",
+        arguments: [false, true])
+    func restore(isNoticed: Bool) async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.checkTimeline()
+            try await ledger.add(2, to: "acme")
+            try await ledger.end("key = 'acme-1'", as: "discarded")
+            let (replay, cancel) = try await (ledger.start(.replay, JobFilter()), ledger.start(.cancel, JobFilter()))
+            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            if isNoticed { try await ledger.store.checkTimeline() }
+            try await ledger.lead()
+            #expect(try await ledger.progress(replay) == "stopped 0+0/1")
+            #expect(try await ledger.progress(cancel) == "done 1+0/1")
+
+            try await ledger.store.checkTimeline()
+            let again = try await ledger.start(.replay, JobFilter())
+            try await ledger.lead()
+            #expect(try await ledger.progress(again) == "running 1+0/1")
+        }
+    }
+
+    @Test("The leader finishes a count, old counts expire, and an erasure removes the filter")
+    func upkeep() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await ledger.add(3, to: "mina")
+            try await ledger.end("true", as: "discarded")
+            var ids: [String] = []
+            for _ in 0...BulkAction.runningMax {
+                ids.append(
+                    try await store.addBulkAction(.drop, on: JobFilter(subject: "mina"), by: "ada", within: .zero))
+            }
+            #expect(try await store.bulkAction(ids[0]) == nil)
+            #expect(try await !store.startBulkAction(ids[1], by: "ada"))
+            try await ledger.lead()
+            #expect(try await store.startBulkAction(ids[1], by: "ada", atMost: 2))
+            try await ledger.pool.script("update gaia.bulk_action set changed_at = now() - interval '2 hours'")
+            #expect(try await !store.startBulkAction(ids[2], by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(ids[1]) == "done 2+0/2")
+            #expect(try await ledger.lines("select id from gaia.bulk_action") == [ids[1]])
+            #expect(try await ledger.lines("select key from gaia.discarded_job").count == 1)
+
+            _ = try await store.beginErasure(of: "mina", patience: .zero)
+            _ = try await store.eraseJobs(of: "mina", patience: .zero)
+            _ = try await ledger.count(.cancel, JobFilter(subject: "mina"))
+            #expect(try await ledger.lines("select id from gaia.bulk_action a where a::text ~ 'mina'").isEmpty)
+        }
+    }
+}
+
+extension Ledger {
+    fileprivate func add(_ count: Int, to subject: String) async throws {
+        try await pool.script(
+            """
+            select gaia.enqueue_known('test.do.v1', '{}', '\(subject)-' || n, subject => '\(subject)') from generate_series(1, \(count)) n
+            """)
+    }
+
+    fileprivate func end(_ condition: String, as state: String) async throws {
+        try await pool.script(
+            """
+            update gaia.job
+            set state = '\(state)', finished_at = now(), not_before = null, payload_hash = sha256('{}'),
+                errors = '[{"kind": "permanent", "code": "broken", "message": "broken"}]'
+            where \(condition)
+            """)
+    }
+
+    fileprivate func count(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
+        try await store.addBulkAction(verb, on: filter, by: "ada", within: testTimeout)
+    }
+
+    fileprivate func start(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
+        let id = try await count(verb, filter)
+        #expect(try await store.startBulkAction(id, by: "ada"))
+        return id
+    }
+
+    /// Lets a new leader do all that it can.
+    fileprivate func lead() async throws {
+        let term = try await store.beginTerm(name: "d")
+        while try await store.advanceBulkActions(term: term).hasMore {}
+    }
+
+    fileprivate func keys(_ state: String) async throws -> [String] {
+        try await lines("select key from gaia.job where state = '\(state)' order by key")
+    }
+
+    /// The state, and the changed and the skipped jobs of all.
+    fileprivate func progress(_ id: String) async throws -> String {
+        let action = try #require(try await store.bulkAction(id))
+        return "\(action.state) \(action.changed)+\(action.skipped)/\(action.jobs)"
+    }
+}
