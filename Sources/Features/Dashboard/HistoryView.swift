@@ -109,7 +109,7 @@ struct HistoryView {
         let bad = chart(
             "Failures per \(period.words.step)", "Discarded: \(summary(\.discarded)). Retries: \(summary(\.retried)).",
             series, Self.count)
-        return "<div class='columns'>\(good.html)\(bad.html)</div>"
+        return "<div class='columns'>\(good.html)\(bad.html)</div><p class='hint'>The last bar is not complete yet.</p>"
     }
 
     var runCharts: HTML { durationCharts(\.run, "attempts") }

@@ -99,7 +99,7 @@ struct AlarmRules {
         // Without a writable database, processes that run look absent or dead.
         let processes =
             readOnly.map { [$0] } ?? ProcessRules(snapshot.ledger.content, snapshot.broker.content?.queues ?? []).alarms
-        let all = [servers, processes, failures, hosts, deadLetters, jobs, schedules, notices].joined()
+        let all = [servers, processes, failures, deadLetters, jobs, schedules, notices].joined()
         return Alarm.Level.allCases.flatMap { level in all.filter { $0.level == level }.sorted { $0.size > $1.size } }
     }
 
@@ -222,12 +222,17 @@ struct AlarmRules {
     /// One alarm for each type whose jobs are discarded or mostly retried.
     private var failures: [Alarm] {
         guard let ledger = snapshot.ledger.content else { return [] }
-        let discarded = ledger.failures.jobsByType.sorted { $0.key < $1.key }.map { type, count in
+        let discarded = ledger.failures.jobsByType.sorted { $0.key < $1.key }.map { type, count -> Alarm in
             let jobs = "\(ledger.failures.isComplete ? "" : "At least ")\(Format.jobs(count))"
-            return Alarm(
+            var alarm = Alarm(
                 .warning, "\(jobs) of \(type) \(count == 1 ? "was" : "were") discarded in the last hour.",
                 command: "to see the causes: gaia dead list \(type)",
                 link: .init("Show the causes", "/failures", ["type": type]), size: count)
+            let hosts = failingHosts(of: type).prefix(AlarmThresholds.namesMax).joined(separator: ", ")
+            if hosts.isEmpty { return alarm }
+            alarm.content = .init(type: type, textWithout: "\(alarm.text) Calls to (hidden) have failed.")
+            alarm.text += " Calls to \(hosts) have failed."
+            return alarm
         }
         let retried = ledger.attempts.sorted { $0.key < $1.key }.compactMap { type, counts -> Alarm? in
             guard counts.retried >= max(AlarmThresholds.failuresMany, counts.ended) else { return nil }
@@ -241,21 +246,12 @@ struct AlarmRules {
         return discarded + retried
     }
 
-    /// Hosts with many discarded jobs. Workers report open circuits as ``notices``.
-    private var hosts: [Alarm] {
-        var seen: Set<[String]> = []
-        let causes = (snapshot.ledger.content?.failures.causes ?? []).filter {
-            !$0.host.isEmpty && $0.lastHour >= AlarmThresholds.failuresMany && seen.insert([$0.type, $0.host]).inserted
-        }
-        return causes.prefix(AlarmThresholds.namesMax).map { cause in
-            let rest = "have failed: \(Format.jobs(cause.lastHour)) were discarded with \(cause.code) in the last hour."
-            var alarm = Alarm(
-                .warning, "Calls to \(cause.host) \(rest)",
-                command: "to see the messages: gaia dead list d-\(cause.name)",
-                link: .init("Show the cause", "/failure", ["group": cause.name]), size: cause.lastHour)
-            alarm.content = .init(type: cause.type, textWithout: "Calls to (hidden) \(rest)")
-            return alarm
-        }
+    /// Hosts with many discarded jobs, the worst first. Workers report open circuits as ``notices``.
+    private func failingHosts(of type: String) -> [String] {
+        var seen: Set<String> = []
+        return (snapshot.ledger.content?.failures.causes ?? [])
+            .filter { $0.type == type && $0.lastHour >= AlarmThresholds.failuresMany }
+            .map(\.host).filter { !$0.isEmpty && seen.insert($0).inserted }
     }
 
     private var deadLetters: [Alarm] {

@@ -58,6 +58,20 @@ struct AlarmPageTests {
         }
     }
 
+    @Test("The overview has the five worst alarms, and a link to all")
+    func manyAlarms() async throws {
+        try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
+            try await web.fleet.store.pool.script(
+                "insert into gaia.pause (scope, reason) select 'test.t' || n || '.v1', '' from generate_series(1, 8) n")
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.sees("more alarms", in: "#alarms")
+                #expect(try await visitor.value("document.querySelectorAll('#alarms .notice').length") == "5")
+                try await visitor.open(
+                    visitor.value("$('#alarms > p a').getAttribute('href')"), showing: "test.t8.v1 is paused")
+            }
+        }
+    }
+
     @Test(
         "No page names the host of a hidden type, also if it is a part of another word",
         arguments: ["clinic.example", "all"])

@@ -33,7 +33,7 @@ struct SessionToolTests {
                 ).output
             }
             try await offer(pull, "first", #""paths": ["src"]"#)
-            expect(try await explain("first"), "no pull worker serves session")
+            expect(try await explain("first"), "no session is available")
             let ada = try await pull.register("ada", #", "lesson": "maths""#)
             expect(try await explain("first"), "waits for a claim")
             _ = try await ada.claim()

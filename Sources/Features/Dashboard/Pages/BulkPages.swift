@@ -66,12 +66,15 @@ extension DashboardPages {
             <button formaction='/bulk-count' name='again' value='\(action.id)'>Count clean-up jobs too</button>
             """
         let title = action.jobs > 0 ? "\(action.title)?" : "No job to \(action.verb.rawValue)"
+        let cause = try await self.cause(filter)
+        // The first finding is the filter. If that is only a cause, its id adds nothing to its description.
+        let findings = action.findings.dropFirst(!cause.text.isEmpty && filter?.fields.count == 1 ? 1 : 0)
         return WebPage(
             title: "Confirm", menu: "/jobs",
             content: """
                 <form class='prompt' method='post' action='/action'>\
-                \(HTML.hidden(["verb": "start bulk action", "id": action.id]))<h1>\(title)</h1>\(try await cause(filter))
-                <p>\(for: action.findings, { "\($0, max: 1_500) " })</p><p class='hint'>\(action.effect)</p>
+                \(HTML.hidden(["verb": "start bulk action", "id": action.id]))<h1>\(title)</h1>\(cause)
+                <p>\(for: findings, { "\($0, max: 1_500) " })</p><p class='hint'>\(action.effect)</p>
                 \(if: canStart && action.verb == .replay, options)<div class='controls'><a class='button' href='\(back)' data-close>Go back</a>
                 \(if: canStart, "<button class='primary'>Yes, \(action.title.lowercased())</button>")\
                 \(if: isOperator && action.leftAlone["clean-up"] != nil, cleanup)</div></form>
@@ -82,8 +85,10 @@ extension DashboardPages {
         guard let name = filter?.cause, !name.isEmpty, let group = try await store.discardedGroup(name) else {
             return ""
         }
-        let error = [group.host, group.message].filter { !$0.isEmpty }.joined(separator: ": ")
-        return "<p><b>\(group.code, max: 100)</b> Latest error: \(content(error, of: group.type, max: 300))</p>"
+        return """
+            <p><b>\(Self.code(group))</b> <span class='hint'>\(origin(group))</span><br>\
+            Latest error: \(content(group.message, of: group.type, max: 300))</p>
+            """
     }
 
     func bulkPage() async throws -> WebPage {

@@ -63,17 +63,18 @@ extension DashboardPages {
                 "\($0.attempt)", .time($0.at),
             ]
         }
+        let hasOthers = try !group.isSubgroup && offset + subgroups.count > 1
         let whole: HTML = " · <a href='\(Self.link(group.cause))'>All messages of this cause</a>"
         let search: HTML = "<a href='\(address("/jobs", ["cause": name]))'>Search these jobs</a>"
         return WebPage(
             title: "Cause", menu: "/failures", refresh: 2,
             content: """
                 <header><h1>\(Self.code(group)) <span class='hint'>\(origin(group))</span></h1>
-                <div>\(bulkButton("Replay", .replay, ["cause": name], isPrimary: true))\(bulkButton("Drop all", .drop, ["cause": name]))</div></header>
+                <div>\(bulkButton("Drop all", .drop, ["cause": name]))\(bulkButton("Replay", .replay, ["cause": name], isPrimary: true))</div></header>
                 <p id='explanation'>\(content(group.message, of: group.type, max: 1_500))<small>\(Format.jobs(group.count)) ·
                 \(group.kind, max: 20) · first \(HTML.time(group.first)) · last \(HTML.time(group.last)) ·
                 <code>d-\(name)</code>\(if: group.isSubgroup, whole)</small></p>
-                \(if: !group.isSubgroup, .section("Similar messages", similar))\(HTML.section("Oldest jobs", aside: search, jobs))\(actions)
+                \(if: hasOthers, .section("Similar messages", similar))\(HTML.section("Oldest jobs", aside: search, jobs))\(actions)
                 """)
     }
 

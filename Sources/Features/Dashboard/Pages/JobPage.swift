@@ -84,7 +84,9 @@ extension DashboardPages {
     private func timeline(_ explanation: JobExplanation) -> HTML {
         let bytes = 16_000 / max(1, explanation.timeline.count)
         let items: [HTML] = explanation.timeline.map {
-            "<li>\($0.what, max: bytes)<small>\($0.at)</small></li>"
+            // As in the log: without the microseconds.
+            let at = $0.at.isEmpty ? "" : "\($0.at.prefix(10)) \($0.at.dropFirst(11).prefix(12)) UTC"
+            return "<li>\($0.what, max: bytes)<small>\(at)</small></li>"
         }
         return "<ol class='timeline'>\(for: items, { $0 })</ol>"
     }

@@ -38,7 +38,7 @@ extension DashboardPages {
                 <header><h1>Jobs</h1>\(if: isOperator, "<a class='button' href='/types'>Enqueue a job</a>")</header>
                 <section aria-label='Search'>\(try await searchForm(filter))</section>
                 <section aria-label='Results'><header><h2 id='total'>\(total.text)</h2>
-                \(if: total != JobCount(), bulkButtons(filter))</header>
+                <div>\(if: total != JobCount(), bulkButtons(filter))</div></header>
                 \(table)<footer><p class='hint'>\(notes)</p>\(with: first, { "<a class='button' href='\($0)'>Newest</a>" })
                 \(with: next, { "<a class='button' rel='next' href='\($0)#further'>\(isCut ? "Search further" : "Older")</a>" })
                 </footer></section>\(try await bulkActions())

@@ -6,7 +6,8 @@ import FleetWeb
 
 /// The overview uses only the watch, so it also works while the broker or the database is away.
 extension DashboardPages {
-    private static let alarmsMax = 10
+    /// So few that the charts of the last hour are on the first screen of a laptop.
+    private static let alarmsMax = 5
 
     func overviewPage() async -> WebPage {
         let state = await dashboard.watch.use().read()
@@ -65,7 +66,7 @@ extension DashboardPages {
                 "\(Format.count(row.ready))",
                 "\(oldest(row, frame, state))", "\(Format.count(row.unacknowledged))", "\(Format.count(row.consumers))",
                 "\(Format.rate(row.rates?.ended))",
-                "\(Format.latency(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
+                "\(HistoryView.time(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
             ]
         }
     }
@@ -76,7 +77,7 @@ extension DashboardPages {
         if let since = queues.compactMap({ state.unservedSince[$0.queue.name] }).min() {
             return "≥ \(Format.span(state.now - since))"
         }
-        return queues.compactMap(\.oldest).max().map { "≈ \(Format.latency($0))" } ?? Format.unknown
+        return queues.compactMap(\.oldest).max().map { "≈ \(HistoryView.time($0))" } ?? Format.unknown
     }
 
     // MARK: Events

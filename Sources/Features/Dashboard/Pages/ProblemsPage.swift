@@ -7,16 +7,17 @@ import FleetStatus
 extension DashboardPages {
     private static let findingsMax = 100
 
-    /// All of them, or the findings with one code.
+    /// All alarms and each kind of finding, or all findings with one code.
     func problemsPage() async -> WebPage {
         let state = await dashboard.watch.use().read()
         let code = self["code"]
-        let findings = (state.doctor.content?.findings ?? []).filter { code.isEmpty || $0.fault.code == code }
+        let all = state.doctor.content?.findings ?? []
+        let findings = code.isEmpty ? Self.findings(state) : all.filter { $0.fault.code == code }
         let summary: HTML = """
             <p id='explanation'>\(findings.first?.fault.summary ?? "The latest check has no such finding.") \
             <a href='/problems'>All problems</a></p>
             """
-        let list: HTML = "<div id='alarms'>\(alarms(state.frame.alarms, atMost: Self.findingsMax))</div>"
+        let list: HTML = "<div id='alarms'>\(alarms(Self.problems(state), atMost: Self.findingsMax))</div>"
         return WebPage(
             title: "Problems", menu: "/", refresh: 2,
             content: "<header><h1>Problems</h1></header>\(code.isEmpty ? list : summary)\(checks(state, findings))")
@@ -43,7 +44,8 @@ extension DashboardPages {
                 """)
         }
         let rest = alarms.count - shown.count
-        return "\(for: shown, { $0 })\(if: rest > 0, "<p class='hint'><a href='/problems'>\(rest) more</a></p>")"
+        let more: HTML = "<p><a href='/problems'>\(rest) more \(rest == 1 ? "alarm" : "alarms")</a></p>"
+        return "\(for: shown, { $0 })\(if: rest > 0, more)"
     }
 
     /// The first finding of each kind, unless alarms report it too: they are more recent.
@@ -54,16 +56,19 @@ extension DashboardPages {
 
     func checks(_ state: FleetWatch.State, _ findings: [Finding]) -> HTML {
         guard let report = state.doctor.content else {
-            return .section("Deployment", "<p class='empty'>Checking …</p>")
+            return .section(
+                "Deployment", "<p class='empty'>The first check of the broker and the database has not ended yet.</p>")
         }
         let table = HTML.table(["Finding", "Problem", "Remedy"], findings, empty: "No problems found.", bytesMax: 30_000) {
             finding in
             let fault = finding.fault
             let others = report.findings.count { $0.fault == fault } - findings.count { $0.fault == fault }
             let badge = HTML.badge(fault.code, fault.level == .error ? .bad : .warning)
+            let link = address("/problems", ["code": fault.code])
+            let more: HTML = " and <a href='\(link)'>\(others) more</a>"
             return [
-                "<a href='\(address("/problems", ["code": fault.code]))'>\(badge)</a>",
-                "\(finding.message, max: 600)<small>\(finding.place, max: 200)\(if: others > 0, " and \(others) more")</small>",
+                "<a href='\(link)'>\(badge)</a>",
+                "\(finding.message, max: 600)<small>\(finding.place, max: 200)\(if: others > 0, more)</small>",
                 "\(finding.advice, max: 600)",
             ]
         }

@@ -28,7 +28,7 @@ extension DashboardPages {
                 canRotate(as: own) ? button("Replace", "rotate token", ["token": token.name, "now": "yes"]) : ""
             return [
                 "<b>\(token.name, max: 100)</b>\(if: token.id == own?.id, " \(HTML.badge("you", .active))")",
-                "\(token.grants.map(\.description).joined(separator: " "), max: 400)",
+                "\(token.grants.map(\.description).joined(separator: ", "), max: 400)",
                 "\(rate ?? "")\(quota ?? "")", .time(token.createdAt.iso8601),
                 "\(if: isExpired, "\(HTML.badge("expired", .warning)) ")\(expiry)",
                 "\(rotate)\(replace)\(if: canRemove(token), button("Remove", "remove token", name))",

@@ -33,9 +33,12 @@ extension DashboardPages {
         let records = Dictionary(types.map { ($0.type.name, $0) }) { $1 }
         let sums = Dictionary(day.types.map { ($0.type, $0) }) { $1 }
         let earlier = Dictionary(dayBefore.types.map { ($0.type, $0) }) { $1 }
+        // Many built-in types are never used, and must not bury the others.
+        let names = Set(records.keys).union(sums.keys).filter(matches).sorted()
+        let usedFirst = names.filter { sums[$0] != nil } + names.filter { sums[$0] == nil }
         let typeTable = HTML.table(
             ["Type", "#Succeeded", "#Discarded", "#Mean wait", "#Mean run", ""],
-            Set(records.keys).union(sums.keys).filter(matches).sorted(), empty: "No types found.", bytesMax: 42_000
+            usedFirst, empty: "No types found.", bytesMax: 42_000
         ) { type in
             let enqueue: HTML = "<a class='button' href='\(address("/enqueue", ["type": type]))'>Enqueue</a>"
             let about: HTML? = records[type].map {
@@ -52,8 +55,8 @@ extension DashboardPages {
             ]
         }
         let hint: HTML = """
-            <p class='hint'>The numbers are of the last 24 hours, compared with the day before. A type appears here when a worker \
-            has reported it, or one of its jobs has ended.</p>\(if: !day.isComplete, Self.historyGap)
+            <p class='hint'>The numbers are of the last 24 hours, compared with the day before. Types with jobs in that time \
+            come first. A type appears here when a worker has reported it, or one of its jobs has ended.</p>\(if: !day.isComplete, Self.historyGap)
             """
         let other: HTML = """
             <form action='/enqueue'><input name='type' aria-label='Another type' placeholder='Another type' required><button>Open form</button></form>

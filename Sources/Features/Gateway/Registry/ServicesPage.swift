@@ -6,10 +6,17 @@ struct ServicesPage: PageBuilder {
     static let route = PageRoute(
         "/services", menu: "Services", needs: .grant(.view), page: { try await Self(context: $0).page() })
 
+    private static let noticesMax = 20
+
     let context: PageContext
 
     private func page() async throws -> WebPage {
-        let rows = try await store.services().flatMap { service in
+        let (known, routes) = try await (store.services(), store.gatewayState().routes)
+        let absent = Set(routes.compactMap(\.service)).subtracting(known.filter { !$0.instances.isEmpty }.map(\.name))
+        let notices: [HTML] = absent.filter { matches($0 + "/") }.sorted().prefix(Self.noticesMax).map {
+            .notice(.bad, "<b>The service \($0, max: 200) has a route, but no instance.</b> <a href='/routes'>Show routes</a>")
+        }
+        let rows = known.flatMap { service in
             service.instances.filter { matches($0.id) }.map { (instance: $0, health: service.health(of: $0)) }
         }
         func table(isFleet: Bool, empty: HTML) -> HTML {
@@ -31,7 +38,7 @@ struct ServicesPage: PageBuilder {
         return WebPage(
             title: "Services", menu: "/services", refresh: 2,
             content:
-                "\(headingWithFilter("Services"))<section>\(services)</section>\(HTML.section("Fleet processes", processes))"
+                "\(headingWithFilter("Services"))\(for: notices, { $0 })<section>\(services)</section>\(HTML.section("Fleet processes", processes))"
         )
     }
 
@@ -42,6 +49,7 @@ struct ServicesPage: PageBuilder {
         {
             return "<a href='\(url)' rel='noreferrer'>HAProxy statistics</a>"
         }
+        if instance.metadata.isEmpty { return "" }
         return "\(instance.metadata.map { "\($0) \($1)" }.sorted().joined(separator: " · "), max: 200)"
     }
 }

@@ -42,7 +42,7 @@ end $$;
 -- Buckets that no live session can take, and why.
 create or replace view gaia.stuck_bucket as
 select h.bucket, h.since,
-    case when h.capabilities = '{}' then 'no pull worker serves session'
+    case when h.capabilities = '{}' then 'no session is available'
         else format('no session has the capabilities %s', array_to_string(h.capabilities, ', ')) end as reason
 from gaia.task_heads() h
 where not exists (select from gaia.live_session w where w.status <> 'draining' and w.capabilities @> h.capabilities);
