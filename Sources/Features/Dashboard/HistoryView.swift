@@ -77,8 +77,7 @@ struct HistoryView {
 
     /// Short enough for an axis.
     private static func count(_ number: Double) -> String {
-        guard number >= 100_000 else { return Format.count(Int(number)) }
-        return number < 1e6 ? "\(Int(number / 1e3))k" : Format.tenths(number / 1e6) + "M"
+        number < 1e6 ? Format.count(Int(number)) : Format.tenths(number / 1e6) + "M"
     }
 
     // MARK: Over time

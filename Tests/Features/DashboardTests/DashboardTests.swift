@@ -126,9 +126,11 @@ struct DashboardTests {
         }
         try await visitor.sees("gaia", in: "[aria-label=Queues]")
         try await visitor.act("Pause", asks: false, "Paused gaia")
-        try await visitor.open("/problems", showing: "gaia is paused: by ada")
+        try await visitor.sees("paused", in: "[aria-label=Queues]")
         try await visitor.press("7")
         try await visitor.sees("Types and subsystems")
+        try await visitor.open("/problems", showing: "gaia is paused: by ada")
+        try await visitor.open("/types", showing: "by ada")
         try await visitor.act("Resume", asks: false, "Resumed gaia")
     }
 

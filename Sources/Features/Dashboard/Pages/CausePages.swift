@@ -42,7 +42,8 @@ extension DashboardPages {
         guard let name = DiscardedGroup.name(in: self["group"], after: "") else {
             throw PageError("There is no such cause. Choose one under Failures.", status: 404)
         }
-        let actions: HTML = "\(try await bulkActions())\(activity(try await store.actions(on: "d-\(name)", atMost: Self.jobsMax)))"
+        let actions: HTML =
+            "\(try await bulkActions())\(activity(try await store.actions(on: "d-\(name)", atMost: Self.jobsMax)))"
         guard let group = try await store.discardedGroup(name) else {
             return WebPage(
                 title: "Cause", menu: "/failures", refresh: 2,

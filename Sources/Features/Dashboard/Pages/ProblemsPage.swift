@@ -59,7 +59,9 @@ extension DashboardPages {
             return .section(
                 "Deployment", "<p class='empty'>The first check of the broker and the database has not ended yet.</p>")
         }
-        let table = HTML.table(["Finding", "Problem", "Remedy"], findings, empty: "No problems found.", bytesMax: 30_000) {
+        let table = HTML.table(
+            ["Finding", "Problem", "Remedy"], findings, empty: "No problems found.", bytesMax: 30_000
+        ) {
             finding in
             let fault = finding.fault
             let others = report.findings.count { $0.fault == fault } - findings.count { $0.fault == fault }

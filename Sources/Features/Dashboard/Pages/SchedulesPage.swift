@@ -115,7 +115,9 @@ extension DashboardPages {
             <label>Job type<input name='type' placeholder='api.request.v1' required></label>
             <label>Payload as JSON<input name='payload' value='{}' required></label>
             """
-        return .section("Add a schedule", "<div class='filters'>\(button("Add", "add schedule", isPrimary: true, inputs: inputs))</div>")
+        return .section(
+            "Add a schedule",
+            "<div class='filters'>\(button("Add", "add schedule", isPrimary: true, inputs: inputs))</div>")
     }
 
     private func runButton(_ schedule: CronRecord, isPrimary: Bool = false) -> HTML {
