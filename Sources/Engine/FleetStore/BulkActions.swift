@@ -52,15 +52,18 @@ extension FleetStore {
 
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
     ///
+    /// - Parameters:
+    ///   - patch: for a replay; its members replace those of each payload.
+    ///   - step: for a replay; this step and all later ones run again.
     /// - Returns: its id.
     package func addBulkAction(
         _ verb: BulkAction.Verb, on filter: JobFilter, by actor: String, includesCleanup: Bool = false,
-        within time: Duration = .milliseconds(80)
+        patch: RawJSON? = nil, from step: String? = nil, within time: Duration = .milliseconds(80)
     ) async throws -> String {
         let end = ContinuousClock.now + time
         let values: [PostgresValue] = [
             .text(verb.rawValue), .text(try PayloadCoding.encode(filter)), .text(actor), .bool(includesCleanup),
-            .limit(BulkAction.runningMax),
+            .limit(BulkAction.runningMax), patch.map { .text($0.text) } ?? .null, step.map { .text($0) } ?? .null,
         ]
         let id: String = try await pool.execute(SQL.bulkAdd, values).only().get(0)
         while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting {

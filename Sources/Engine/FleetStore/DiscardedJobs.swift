@@ -151,15 +151,14 @@ extension FleetStore {
         return try await pool.execute(SQL.foldCauses, [.int32(changesMax)]).only().get(0, as: Int32.self) == changesMax
     }
 
-    /// - Parameter time: only jobs that were discarded before this time, so that a loop sees no job twice.
     /// - Returns: oldest first.
     package func discardedJobs(
-        _ selection: DiscardedSelection, before time: PostgresTimestamp? = nil, atMost limit: Int,
+        _ selection: DiscardedSelection, atMost limit: Int,
         withPayloads: Bool = true
     ) async throws -> [DiscardedJob] {
         try await pool.execute(
             SQL.discardedJobs,
-            selection.arguments + [time.map { .timestamp($0) } ?? .null, .int32(Int32(limit)), .bool(withPayloads)]
+            selection.arguments + [.int32(Int32(limit)), .bool(withPayloads)]
         ).map { row in
             DiscardedJob(
                 identity: JobIdentity(subsystem: try row.get("subsystem"), key: try row.get("key")),

@@ -20,6 +20,7 @@ struct LessonPages: PageBuilder {
         part.actions["open lesson"] = { try await Self(context: $0).setClosed(false) }
         part.actions["close lesson"] = { try await Self(context: $0).setClosed(true) }
         part.actions["close and cancel lesson"] = { try await Self(context: $0).cancel() }
+        part.hidesTarget = { $1.verb.hasSuffix(" lesson") && Self(context: $0).isHidden }
         return part
     }
 

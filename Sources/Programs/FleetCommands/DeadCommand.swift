@@ -114,7 +114,7 @@ struct DeadCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
             discussion: """
-                A group runs in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. A job keeps its \
+                A group of jobs runs as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. A job keeps its \
                 key, its errors and its steps, and starts again at attempt 1. Jobs that have succeeded in the meantime are skipped. \
                 --payload and --patch change the payload; the new payload must be valid for the job's type. \
                 Exit status 1 if a job failed again, 66 if there is no such group or key.
@@ -123,8 +123,8 @@ struct DeadCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A group, a key, or SUBSYSTEM/KEY.")
         var target: String
-        @Option(name: .long, help: "The size of the first wave; 0 runs everything at once.")
-        var canary = 1
+        @Option(name: .long, help: "How many messages must succeed before the others follow (default: 1). With 0, the command does not wait.")
+        var canary: Int?
         @Option(
             duration: "How long to wait for the next job of a wave to succeed.", in: .seconds(1) ... .seconds(86_400))
         var within: Duration = .seconds(60)
@@ -138,7 +138,7 @@ struct DeadCommand: AsyncParsableCommand {
         var unchecked = false
 
         func validate() throws {
-            guard canary >= 0 else { throw ValidationError("--canary must not be negative") }
+            guard canary ?? 0 >= 0 else { throw ValidationError("--canary must not be negative") }
             if payload != nil, patch != nil { throw ValidationError("give --payload or --patch, not both") }
         }
 
@@ -146,16 +146,13 @@ struct DeadCommand: AsyncParsableCommand {
             try await report {
                 let change = try PayloadChange(payload: payload, patch: patch, isUnchecked: unchecked)
                 let loaded = try settings.load()
-                if case .jobs(let cause) = DeadTarget(target), change.isNone, from == nil, canary == 1 {
-                    let action = try await loaded.complete(loaded.count("replay", cause: cause), patience: within)
-                    return Terminal.print("\(Format.jobs(action.changed)) replayed")
-                }
+                if case .jobs(let cause) = DeadTarget(target) { return try await replay(cause: cause, change, loaded) }
                 if let remote = RemoteFleet.ofEnvironment, loaded.databaseURL == nil {
                     return try await replay(change, through: remote, loaded)
                 }
                 try await DeadSession.use(loaded) { [target, canary, within, from] session in
                     try await session.replay(
-                        DeadTarget(target), canary: canary, within: within, change: change, from: from)
+                        DeadTarget(target), canary: canary ?? 1, within: within, change: change, from: from)
                 }
             }
         }

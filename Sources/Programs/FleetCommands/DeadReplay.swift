@@ -57,25 +57,18 @@ struct PayloadChange {
     }
 }
 
-/// The waves of a replay that this process runs itself, because it changes payloads or steps. gaia.bulk_advance has the same rules.
-private enum ReplayWaves {
-    static let sizeMax = 625
-
-    static func size(after last: Int) -> Int { min(max(1, 5 * last), sizeMax) }
-
-    /// The job that stops the replay, if there is one.
-    static func failure(in wave: [JobIdentity: JobState], isFirst: Bool) -> JobIdentity? {
-        wave.filter { $0.value.isFinal ? $0.value != .succeeded : isFirst && $0.value == .retrying }.keys.min()
-    }
+/// How a replayed job has ended without success.
+private func words(forEnd state: String) -> String {
+    state == JobState.cancelled.rawValue ? "was cancelled" : "failed again (\(state))"
 }
 
 extension DeadSession {
+    /// Replays messages, or the job with a key.
     func replay(
         _ target: DeadTarget, canary: Int, within limit: Duration, change: PayloadChange, from step: String?
     ) async throws {
-        let begin = try await store.now()
-        let first = try await jobs(target, before: begin, atMost: canary == 0 ? ReplayWaves.sizeMax : canary)
-        if first.isEmpty {
+        let jobs = try await jobs(target, atMost: 2)
+        guard let job = jobs.first else {
             guard change.isNone else {
                 throw ProcessFailure(
                     .refused, "the payload of a message cannot be changed; publish a new job with gaia enqueue instead")
@@ -87,49 +80,33 @@ extension DeadSession {
                 try await publishAgain(messages, canary: canary, within: limit)
             }
         }
-        if change.payload != nil, try await jobs(target, before: begin, atMost: 2).count > 1 {
-            throw ProcessFailure(.usage, "--payload is for a single job, but '\(target)' has several; use --patch")
+        guard jobs.count == 1 else {
+            throw ProcessFailure(.usage, "several subsystems have the key '\(target)'; write it like \(job.identity)")
         }
-        var (wave, total) = (first, 0)
-        try await store.recordCommand(target.verb("replay"), on: target.name(first.map(\.identity))) {
-            // A replayed job is no longer discarded, so the next query returns other jobs.
-            while !wave.isEmpty {
-                let count = try await run(wave, change, from: step)
-                if count == 0 { break }
-                if canary > 0 { try await awaitSuccess(of: wave.map(\.identity), isFirst: total == 0, within: limit) }
-                total += count
-                Progress.shared.show("\(Terminal.grouped(total)) jobs replayed")
-                wave = try await jobs(target, before: begin, atMost: ReplayWaves.size(after: wave.count))
-            }
+        try settings.features.require(subsystems: [job.identity.subsystem])
+        let payload = try change.payload(of: job, try await Features.ofProgram.definitions())
+        let answers = try await store.recordCommand("replay", on: job.identity.description) {
+            try await explainingRefusal(ofStep: step) { try await store.replay([(job.identity, payload)], from: step) }
         }
+        if canary > 0 { try await awaitSuccess(of: [job.identity], within: limit) }
         Progress.shared.clear()
-        Terminal.print("\(Terminal.grouped(total)) jobs replayed")
-    }
-
-    /// - Returns: how many jobs were replayed.
-    private func run(_ jobs: [DiscardedJob], _ change: PayloadChange, from step: String?) async throws -> Int {
-        try settings.features.require(subsystems: jobs.map(\.identity.subsystem))
-        let definitions = try await Features.ofProgram.definitions()
-        let requests = try jobs.map { (identity: $0.identity, payload: try change.payload(of: $0, definitions)) }
-        let answers = try await explainingRefusal(ofStep: step) { try await store.replay(requests, from: step) }
-        return answers.count { $0 == .replayed }
+        Terminal.print("\(Format.jobs(answers.count { $0 == .replayed })) replayed")
     }
 
     /// Waits until all have succeeded.
     ///
     /// - Parameter isRefused: returns true if a message was dead-lettered again.
     private func awaitSuccess(
-        of identities: [JobIdentity], isFirst: Bool = true, within limit: Duration,
+        of identities: [JobIdentity], within limit: Duration,
         isRefused: () async throws -> Bool = { false }
     ) async throws {
         var (end, done) = (ContinuousClock.now + limit, 0)
         while true {
             let states = try await store.states(of: identities)
-            if let identity = ReplayWaves.failure(in: states, isFirst: isFirst), let state = states[identity] {
+            let failed = states.filter { $0.value == .retrying || $0.value.isFinal && $0.value != .succeeded }
+            if let identity = failed.keys.min(), let state = failed[identity] {
                 throw ProcessFailure(
-                    .workFailed,
-                    "\(identity) failed again (\(state.rawValue)), so the rest was not replayed; see: gaia job show \(identity)"
-                )
+                    .workFailed, "\(identity) \(words(forEnd: state.rawValue)); see: gaia job show \(identity)")
             }
             if try await isRefused() {
                 throw ProcessFailure(
@@ -142,10 +119,10 @@ extension DeadSession {
             guard ContinuousClock.now < end else {
                 throw ProcessFailure(
                     .workFailed,
-                    "no job of this wave finished within \(Terminal.seconds(limit)), so the rest was not "
-                        + "replayed; check gaia status, or allow more time with --within")
+                    "no job has finished within \(Terminal.seconds(limit)), so nothing more was replayed; "
+                        + "check gaia status, or allow more time with --within")
             }
-            Progress.shared.show("this wave: \(done) of \(identities.count) have succeeded")
+            Progress.shared.show("\(done) of \(identities.count) have succeeded")
             try await Task.sleep(for: .milliseconds(100))
         }
     }
@@ -211,11 +188,32 @@ extension DeadSession {
 }
 
 extension DeadCommand.Replay {
+    /// How many jobs of a cause are tried with a patch beforehand. Workers check the payloads of the others.
+    private static let checkedMax = 625
+
+    func replay(cause: String, _ change: PayloadChange, _ loaded: FleetConfiguration) async throws {
+        guard change.payload == nil else {
+            throw ProcessFailure(.usage, "--payload is for a single job; for a group, use --patch")
+        }
+        guard canary == nil else {
+            throw ProcessFailure(.usage, "a group of jobs always runs in waves of 1, 5, 25 … jobs; remove --canary")
+        }
+        guard change.isNone && from == nil || RemoteFleet.ofEnvironment == nil else {
+            throw ProcessFailure(.usage, "for a group, --patch and --from need database.url; set it, and unset GAIA_URL")
+        }
+        if !change.isNone {
+            let definitions = try await Features.ofProgram.definitions()
+            let jobs = try await loaded.withMigratedStore("gaia dead") {
+                try await $0.discardedJobs(.group(cause), atMost: Self.checkedMax)
+            }
+            for job in jobs { _ = try change.payload(of: job, definitions) }
+        }
+        let counted = try await loaded.count("replay", cause: cause, patch: change.patch, from: from)
+        Terminal.print("\(Format.jobs(try await loaded.complete(counted, patience: within).changed)) replayed")
+    }
+
     /// Messages can be reached only through the broker.
     func replay(_ change: PayloadChange, through remote: RemoteFleet, _ loaded: FleetConfiguration) async throws {
-        if case .jobs = DeadTarget(target) {
-            throw ProcessFailure(.usage, "for a group, these options need database.url and amqp.url; remove them")
-        }
         let failed = try await loaded.perform(FindJobs(target, in: nil)).jobs.filter {
             $0["state"]?.string == JobState.discarded.rawValue
         }
@@ -226,10 +224,10 @@ extension DeadCommand.Replay {
             )
         }
         _ = try await loaded.perform(ReplayJob(job, payload: change.payload, patch: change.patch, from: from))
-        if canary > 0 {
+        if canary != 0 {
             let state = try await remote.awaitEnd(of: job, until: .now + within)?["state"]?.string
             guard state == JobState.succeeded.rawValue else {
-                let what = state.map { "failed again (\($0))" } ?? "has not finished within \(Terminal.seconds(within))"
+                let what = state.map(words(forEnd:)) ?? "has not finished within \(Terminal.seconds(within))"
                 throw ProcessFailure(.workFailed, "\(job) \(what); see: gaia job show \(job)")
             }
         }

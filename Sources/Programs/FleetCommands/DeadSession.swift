@@ -5,7 +5,6 @@ import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
-import PostgresClient
 
 /// The TARGET argument of `gaia dead`: a group of jobs, a group of messages, or a key.
 enum DeadTarget: CustomStringConvertible {
@@ -96,13 +95,12 @@ struct DeadSession: Sendable {
         return try await found(target).prefix(limit).map { DeadItemView($0.message, group: $0.group) }
     }
 
-    /// - Parameter time: returns only jobs that were discarded before it.
-    func jobs(_ target: DeadTarget, before time: PostgresTimestamp? = nil, atMost limit: Int, withPayloads: Bool = true)
+    func jobs(_ target: DeadTarget, atMost limit: Int, withPayloads: Bool = true)
         async throws
         -> [DiscardedJob]
     {
         for selection in selections(target) {
-            let jobs = try await store.discardedJobs(selection, before: time, atMost: limit, withPayloads: withPayloads)
+            let jobs = try await store.discardedJobs(selection, atMost: limit, withPayloads: withPayloads)
             if !jobs.isEmpty { return jobs }
         }
         return []

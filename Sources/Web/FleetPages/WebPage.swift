@@ -78,7 +78,7 @@ package struct PageError: Error {
 
     init(_ problem: Problem) {
         let text = problem.detail.withoutCommand
-        self.init(text.prefix(1).uppercased() + text.dropFirst() + ".", status: problem.status.code)
+        self.init((text.prefix(1).uppercased() + text.dropFirst()).withFullStop, status: problem.status.code)
     }
 
     var page: WebPage {
@@ -93,6 +93,9 @@ package struct PageError: Error {
 }
 
 extension String {
+    /// With a full stop, unless it already ends like a sentence, as in `did you mean mail?`.
+    package var withFullStop: String { last.map { ".?!".contains($0) } == true ? self : self + "." }
+
     /// A message that was also written for terminals, without the command at its end, as in `…; to see all: gaia cron list`.
     package var withoutCommand: String {
         guard let command = firstRange(of: ": gaia ") else { return self }

@@ -93,6 +93,13 @@ final class Responder: HTTPResponder {
                 }
                 return finished(page)
             }
+            // Pages get no token in the header. A browser must not be asked for one because its query is invalid.
+            if case .failure(let problem) = target,
+                let path = try? RequestTarget(request.head.path.map { String($0.prefix { $0 != "?" }) }).path,
+                pages.contains(where: { $0.serves(path) })
+            {
+                throw problem
+            }
             // Check the token before reporting any other error.
             let caller = try await caller(of: request, target, match, context.channel)
             let (route, call) = try open(request, target.get(), match, caller, traceparent, context)

@@ -57,6 +57,53 @@ struct BulkActionTests {
         }
     }
 
+    @Test("A job of a wave that is cancelled has not failed, and does not make the next wave larger")
+    func cancelledInWave() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(3, to: "acme")
+            try await ledger.end("true", as: "discarded")
+            let id = try await ledger.start(.replay, JobFilter())
+            try await ledger.lead()
+            try await ledger.end("state = 'queued'", as: "cancelled")
+            try await ledger.lead()
+            #expect(try await ledger.progress(id) == "running 2+0/3")
+            #expect(try await ledger.store.bulkAction(id)?.failures == 0)
+        }
+    }
+
+    @Test("A replay can patch payloads and start at a step, keeps its order, and leaves alone the jobs that do not fit")
+    func patchAndStep() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await ledger.add(5, to: "k")
+            try await ledger.end("true", as: "discarded")
+            try await ledger.pool.script(
+                #"""
+                insert into gaia.step (subsystem, key, name, number, kind, state, output, token, started_at)
+                select subsystem, key, 'mail', 1, 'step', 'succeeded', '1', 1, now() from gaia.job where key <> 'k-4';
+                update gaia.job
+                set steps = (key <> 'k-4')::int, finished_at = now() - right(key, 1)::int * interval '1 minute',
+                    payload = case key when 'k-5' then '{"a":"\u0000"}' else '{"b":1,"c":1.50}' end
+                """#)
+            let id = try await store.addBulkAction(
+                .replay, on: JobFilter(), by: "ada", patch: RawJSON(#"{"b":null,"a":[2]}"#), from: "mail",
+                within: testTimeout)
+            #expect(try await store.bulkAction(id)?.leftAlone == ["no-step": 1, "unpatchable": 1])
+            #expect(try await store.startBulkAction(id, by: "ada"))
+            try await ledger.lead()
+            try await ledger.end("state = 'queued'", as: "succeeded")
+            try await ledger.lead()
+            let queued = """
+                select key || payload || steps from gaia.scheduled_job join gaia.job j using (subsystem, key)
+                where state = 'queued' order by scheduled_job.due_at, key
+                """
+            #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"a":[2],"b":null,"c":1.50}0"# })
+            try await ledger.end("state = 'queued'", as: "succeeded")
+            for _ in 1...2 { try await ledger.lead() }
+            #expect(try await ledger.lines("select id from gaia.bulk_action where state = 'done' and patch is null") == [id])
+        }
+    }
+
     @Test("A wave does not wait for a job that sleeps for a day, and a stopped action changes no more jobs")
     func sleepAndStop() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

@@ -46,11 +46,8 @@ struct DiscardedJobTests {
             let worker = try await ledger.worker()
             try await discard(ledger, "k", by: worker, "first")
             _ = try await ledger.store.replay([(Ledger.identity("k"), nil)])
-            let begin = try await ledger.store.now()
             try await discard(ledger, "k", by: worker, "second")
             #expect(try await ledger.store.discardedGroups().map(\.message) == ["second"])
-            #expect(
-                try await ledger.store.discardedJobs(.job(key: "k", subsystem: nil), before: begin, atMost: 9).isEmpty)
         }
     }
 

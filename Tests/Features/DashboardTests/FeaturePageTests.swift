@@ -115,11 +115,43 @@ struct FeaturePageTests {
             #expect(try await !ada.get("/tokens").text.contains("gaia_"))
 
             try await store.pool.script("insert into gaia.lesson (name) values ('parser')")
+            _ = try await store.beginAction("close lesson", on: "parser", by: "command")
+            _ = try await store.beginAction("release lock", on: "account-mina", by: "command")
             // A hidden type is hidden from everybody.
             for client in [viewer, admin] {
-                let page = try await client.get("/lessons")
-                #expect(page.status == 200 && !page.text.contains("parser"))
+                for path in ["/lessons", "/activity"] {
+                    let page = try await client.get(path)
+                    #expect(page.status == 200 && !page.text.contains("parser"))
+                }
             }
+            #expect(try await !viewer.get("/activity").text.contains("account-mina"))
+            #expect(try await admin.get("/activity").text.contains("account-mina"))
+        }
+    }
+
+    @Test("A token outlives the token that has added it, and Activity shows which one that was")
+    func maker() async throws {
+        try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
+            let store = web.fleet.store
+            let ada = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("ada", "*"))
+            #expect(try await ada.post("/action", "verb=add+token&token=x&role=viewer").status == 200)
+            #expect(try await store.removeToken("ada"))
+            #expect(try await store.tokens(named: "x").count == 1)
+            #expect(try await store.actions(on: "x", atMost: 9).map(\.actor) == ["ada"])
+        }
+    }
+
+    @Test("A page answers 400 to a query that cannot be read, and says why")
+    func invalidQuery() async throws {
+        try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
+            let anybody = FormClient(http: web.http, site: web.url)
+            for client in [anybody, try await anybody.signedIn(web.addToken("bo", "view"))] {
+                for (path, words) in [("/jobs?subject=%ff", "not UTF-8"), ("/?a=1&a=2", "given twice")] {
+                    let answer = try await client.get(path)
+                    #expect(answer.status == 400 && answer.text.contains(words), "\(path)")
+                }
+            }
+            #expect(try await anybody.get("/v1/jobs?subject=%ff").status == 401)
         }
     }
 }

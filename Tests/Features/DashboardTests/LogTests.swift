@@ -101,6 +101,32 @@ struct JobLogPageTests {
         }
     }
 
+    @Test("An error message, which can quote a program's output, is hidden and erased with the log")
+    func quotedOutput() async throws {
+        let definition = Work.definition(Recorder()) { work, _ in
+            if work.text == "fail" { throw JobFailure(.permanent, code: "exit", message: "status 3: http://quoted.example") }
+            return ""
+        }
+        let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }
+        try await HTTPFleet.use(definitions: [definition], settings: settings) { web in
+            let store = web.fleet.store
+            try await web.fleet.enqueue([try Job(Work("fail"), key: "k")])
+            _ = try await web.fleet.mailbox.result(of: "k")
+            let cause = try #require(try await store.discardedGroups().first).name
+            let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("viewer", "view"))
+            for path in ["/", "/problems", "/failures", "/failure?group=\(cause)", "/jobs", "/job?id=test/k"] {
+                let page = try await viewer.get(path)
+                #expect(page.status == 200 && !page.text.contains("quoted"), "\(path)")
+            }
+            try await store.pool.script("update gaia.job set subject = 'mina'")
+            _ = try await store.beginErasure(of: "mina", patience: testTimeout)
+            _ = try await store.eraseJobs(of: "mina", patience: testTimeout)
+            #expect(try await store.discardedGroups().isEmpty)
+            let errors = try #require(try await web.fleet.job("k")).errors
+            #expect(!errors.contains("quoted"))
+        }
+    }
+
     @Test("The lines of a killed worker stay, and the next attempt adds its own")
     func killed() async throws {
         try await TestFleet.use(workers: 0) { fleet in

@@ -102,7 +102,7 @@ struct DeadTests {
         }
     }
 
-    @Test("A replay of a group starts with a few jobs, and stops if they fail again")
+    @Test("A replay of a group starts with one job, and stops if it fails again")
     func canaries() async throws {
         let status = ObservedValue(404)
         try await use(answer: { _ in status.value }) { fleet, target in
@@ -115,23 +115,29 @@ struct DeadTests {
                 [Item].self, from: Data(try await gaia(fleet, "show", group.group, "--json").output.utf8))
             #expect(items.count == 10 && items.allSatisfy { $0.at != nil && $0.worker == "worker" && $0.attempt == 1 })
 
-            let stopped = try await gaia(fleet, "replay", group.group, "--canary", "2")
+            for options in [["--canary", "2"], ["--payload", "{}"]] {
+                #expect(try await gaia(fleet, "replay", group.group, options[0], options[1]).status == 64)
+            }
+            #expect(try await gaia(fleet, "replay", group.group, "--patch", #"{"url":5}"#).status == 65)
+            #expect(try await gaia(fleet, "replay", group.group, "--from", "unknown").status == 66)
+            let stopped = try await gaia(fleet, "replay", group.group)
             #expect(stopped.status == 1 && stopped.output.contains("failed again"))
-            #expect(target.requests.count == 12, "two canaries and no more")
+            #expect(target.requests.count == 11, "the first wave and no more")
             #expect(try await groups(fleet).map(\.count) == [10])
 
             status.update { $0 = 200 }
-            let repaired = try await gaia(fleet, "replay", group.group, "--canary", "2")
+            let repaired = try await gaia(fleet, "replay", group.group, "--patch", #"{"method":"PUT"}"#)
             #expect(repaired.status == 0 && repaired.output.contains("10 jobs replayed"))
             try await fleet.mailbox.wait(for: "all to succeed") { contents in
                 Set(contents.results.filter { $0.outcome == "succeeded" }.compactMap(\.key)) == Set(keys)
             }
             #expect(try await groups(fleet).isEmpty)
-            #expect(target.requests.count == 22)
+            #expect(target.requests.count == 21)
+            for key in keys { #expect(try await fleet.job(key)?.payload.contains(#""method":"PUT""#) == true) }
             // A second replay finds no jobs.
             #expect(try await gaia(fleet, "replay", group.group).status == 66)
             #expect(try await gaia(fleet, "replay", "k-1").status == 66)
-            #expect(target.requests.count == 22)
+            #expect(target.requests.count == 21)
         }
     }
 

@@ -251,6 +251,16 @@ struct RunJobTests {
         }
     }
 
+    @Test("An error message quotes no output that is kept out of the log")
+    func secretOutput() async throws {
+        try await ProcessFixture.use { fixture in
+            for options in [#","output_bytes":0"#, #","stdout_file":"data:work/out","stderr_file":"data:work/err""#] {
+                let failure = try await fixture.failure(shell("echo secret; echo secret >&2; exit 3", options))
+                #expect(failure.message == "the program exited with status 3")
+            }
+        }
+    }
+
     @Test("An unexpected exit status is permanent, or transient if retry_exit has it")
     func exits() async throws {
         try await ProcessFixture.use { fixture in

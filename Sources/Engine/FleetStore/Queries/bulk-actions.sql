@@ -2,14 +2,14 @@
 
 -- name: bulkAdd
 -- If the actor has too many actions that have not started, it replaces the oldest.
--- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs, $5 the most such actions
+-- $1 verb, $2 filter, $3 actor, $4 with clean-up jobs, $5 the most such actions, $6 patch or null, $7 the first step or null
 with replaced as (
     update gaia.bulk_action set state = 'abandoned'
     where state in ('counting', 'ready') and id in (
         select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = $3
         order by created_at desc offset $5::int8 - 1)
 )
-insert into gaia.bulk_action (verb, filter, actor, includes_cleanup) values ($1, $2::text::jsonb, $3, $4)
+insert into gaia.bulk_action (verb, filter, actor, includes_cleanup, patch, from_step) values ($1, $2::text::jsonb, $3, $4, $6, $7)
 returning id;
 
 -- name: bulkCount

@@ -152,18 +152,18 @@ select gaia.fold_causes($1);
 
 -- name: discardedJobs
 -- Discarded jobs with the same cause, or one discarded job. Oldest first.
--- $1 group or null, $2 subsystem or null, $3 key or null, $4 discarded before or null, $5 at most, $6 with payloads
+-- $1 group or null, $2 subsystem or null, $3 key or null, $4 at most, $5 with payloads
 select d.subsystem, d.key, d.type, d.fingerprint, d.kind, d.code, d.message, d.attempt, d.worker, d.at,
-    case when $6 then (select payload from gaia.job j where j.subsystem = d.subsystem and j.key = d.key) else '' end as payload
+    case when $5 then (select payload from gaia.job j where j.subsystem = d.subsystem and j.key = d.key) else '' end as payload
 from (
-    (select * from gaia.discarded_with($1) where at < coalesce($4::timestamptz, 'infinity') order by at limit $5)
+    (select * from gaia.discarded_with($1) order by at limit $4)
     union all
     select * from gaia.discarded_job
-    where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3 and at < coalesce($4, 'infinity')
+    where $3::text is not null and subsystem = coalesce($2::text, subsystem) and key = $3
 ) d
 where exists (select from gaia.job j where j.subsystem = d.subsystem and j.key = d.key offset 0)
 order by d.at, d.subsystem, d.key
-limit $5;
+limit $4;
 
 -- name: dropDiscarded
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.

@@ -8,7 +8,21 @@
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
 -- reaches only the jobs that it has counted, and each at most once.
 
--- Why an action leaves a job alone: 'clean-up', 'dropped', 'run-cancelled' or the job's state. Null if it does not.
+-- A payload with the members of a patch, in the form of `RawJSON`. Null without a patch, or if PostgreSQL cannot read one of them.
+create or replace function gaia.patched(payload text, patch text) returns text
+language plpgsql immutable strict as $$
+begin
+    return (
+        select '{' || coalesce(string_agg(to_json(key) || ':' || value::text, ',' order by key collate "C"), '') || '}'
+        from (
+            select * from json_each(payload::json) where key <> all (array(select json_object_keys(patch::json)))
+            union all
+            select * from json_each(patch::json)) members);
+exception when data_exception or program_limit_exceeded then
+    return null;
+end $$;
+
+-- Why an action leaves a job alone: 'clean-up', 'dropped', 'run-cancelled', 'no-step', 'unpatchable' or the job's state. Null if none.
 create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job) returns text
 language sql stable as $$
     select case
@@ -19,6 +33,9 @@ language sql stable as $$
         when not exists (select from gaia.discarded_job d where d.subsystem = j.subsystem and d.key = j.key) then 'dropped'
         -- Its claim would cancel it, and its error would leave the failures.
         when a.verb = 'replay' and j.run is not null and gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'run-cancelled'
+        when a.from_step is not null and not exists (
+            select from gaia.step s where s.key = j.key and s.subsystem = j.subsystem and s.name = a.from_step) then 'no-step'
+        when a.patch is not null and gaia.patched(j.payload, a.patch) is null then 'unpatchable'
     end
 $$;
 
@@ -122,7 +139,7 @@ create or replace function gaia.wave_verdict(a gaia.bulk_action, j gaia.job) ret
 language sql stable as $$
     select case
         when j.state = 'succeeded' then 'passed'
-        when j.state = 'cancelled' and j.errors -> -1 ->> 'code' in ('not-needed', 'erased') then 'unknown'
+        when j.state = 'cancelled' then 'unknown'
         when j.finished_at is not null then 'failed'
         -- Until a job has passed, one failed attempt shows that the cause is not fixed. Later, some of many attempts fail by chance.
         when j.state = 'retrying' and (a.passed = 0 or a.continues) then 'failed'
@@ -210,6 +227,8 @@ begin
                     delete from gaia.cancellation where subsystem = j.subsystem and key = j.key;
                 elsif a.verb = 'drop' then
                     delete from gaia.discarded_job where subsystem = j.subsystem and key = j.key;
+                elsif a.patch is not null or a.from_step is not null then
+                    perform gaia.replay(j.subsystem, j.key, gaia.patched(j.payload, a.patch), a.from_step);
                 end if;
                 a.changed := a.changed + 1;
                 subsystems := subsystems || j.subsystem;
@@ -222,7 +241,14 @@ begin
         end if;
         delete from gaia.bulk_job where ctid = any (rows_done);
         if a.verb = 'replay' and keys <> '{}' then
-            perform gaia.run_again(subsystems, keys, 'run again by an operator, with the bulk action ' || a.id);
+            if a.patch is null and a.from_step is null then
+                perform gaia.run_again(subsystems, keys, 'run again by an operator, with the bulk action ' || a.id);
+            else
+                -- They were replayed one by one. The leader must stage them in that order.
+                update gaia.scheduled_job s set due_at = now() - (cardinality(keys) - n.number) * interval '1 microsecond'
+                from unnest(subsystems, keys) with ordinality n (subsystem, key, number)
+                where s.ctid = (select ctid from gaia.scheduled_job where subsystem = n.subsystem and key = n.key);
+            end if;
             -- A clean-up job must not run beside the jobs before it, nor undo the work of one that has succeeded after all.
             perform gaia.wait_again(array_agg(s), array_agg(k)) from unnest(subsystems, keys) n (s, k)
             where (select finished_at is null from gaia.job where subsystem = s and key = k);
@@ -264,8 +290,8 @@ begin
     get diagnostics deleted = row_count;
     if deleted < rows_max then
         delete from gaia.bulk_action where id = ended and state = 'abandoned';
-        -- The reason can name a person, and no erasure would find it here.
-        update gaia.bulk_action set has_rows = false, reason = default where id = ended;
+        -- The reason and the patch can name a person, and no erasure would find them here.
+        update gaia.bulk_action set has_rows = false, reason = default, patch = null where id = ended;
     end if;
     return true;
 end $$;

@@ -572,6 +572,9 @@ create table gaia.bulk_action (
     -- A `JobFilter`. Null if it named a person who is erased.
     filter jsonb,
     includes_cleanup boolean not null default false,
+    -- For a replay: a JSON object whose members replace those of each payload, and the first step to run again.
+    patch text,
+    from_step text,
     actor text not null,
     -- 'ready': it is counted, and waits to be started. 'failed': a replayed job has failed again.
     state text not null default 'counting' check (state in ('counting', 'ready', 'abandoned', 'running', 'failed', 'done', 'stopped')),

@@ -20,6 +20,14 @@ extension DashboardPages {
         actions.isEmpty ? "" : .section("Activity", table(actions, bytesMax: 5_000))
     }
 
+    private func target(of action: OperatorAction) -> HTML {
+        // Only operators see the locks of hidden jobs, and a released lock no longer says whose it was.
+        if action.verb == "release lock", !isOperator, !settings.hiddenTypes.isEmpty { return .concealed }
+        if site.parts.contains(where: { $0.hidesTarget?(context, action) == true }) { return .concealed }
+        let text: HTML = "\(action.target, max: 260)"
+        return action.verb.hasSuffix("bulk action") ? "<a href='\(address("/bulk", ["id": action.target]))'>\(text)</a>" : text
+    }
+
     /// Only operators see which user it was, because that is the subject of the job.
     private func table(_ actions: [OperatorAction], bytesMax: Int) -> HTML {
         .table(
@@ -28,9 +36,7 @@ extension DashboardPages {
         ) {
             [
                 "<b>\($0.verb, max: 40)</b>",
-                $0.verb.hasSuffix("bulk action")
-                    ? "<a href='\(address("/bulk", ["id": $0.target]))'>\($0.target, max: 260)</a>"
-                    : "\($0.target, max: 260)",
+                target(of: $0),
                 "\($0.outcome ?? "Not known: it may have happened.", max: 300)",
                 !isOperator && $0.actor.hasPrefix("user:") ? "a user" : "\($0.actor, max: 100)", .time($0.at),
             ]

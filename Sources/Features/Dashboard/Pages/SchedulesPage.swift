@@ -144,7 +144,7 @@ extension DashboardPages {
                 name: self["schedule"], expression: try CronExpression(self["every"]), zone: self["zone"],
                 type: try JobType(validating: self["type"]), payload: try RawJSON(self["payload"]).text)
         } catch {
-            throw PageError("The schedule is not valid: \(error).")
+            throw PageError("The schedule is not valid: \(error)".withFullStop)
         }
         // The form does not have all options, so it would reset them.
         guard try await store.schedule(named: self["schedule"]) == nil else {

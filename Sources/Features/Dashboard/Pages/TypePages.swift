@@ -171,7 +171,7 @@ extension DashboardPages {
                 onFailure: self["group_failure"].isEmpty ? nil : self["group_failure"],
                 debounce: number("debounce", times).map { .seconds($0) },
                 debounceMax: number("debounce_max", times).map { .seconds($0) })
-        } catch let error as InvalidJobDocument { throw PageError("The job is not valid: \(error).") }
+        } catch let error as InvalidJobDocument { throw PageError("The job is not valid: \(error)".withFullStop) }
     }
 
     /// Checks a payload as a worker would, and returns a sentence that says whether that was possible.

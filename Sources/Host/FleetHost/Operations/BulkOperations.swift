@@ -54,7 +54,10 @@ package struct BulkView: Codable, Sendable {
     /// What was counted, in sentences.
     package var findings: [String] {
         func list(_ counts: [String: Int]) -> String {
-            let words = ["clean-up": "for clean-up", "run-cancelled": "in a cancelled run"]
+            let words = [
+                "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "no-step": "without that step",
+                "unpatchable": "whose payload or patch the database cannot read",
+            ]
             return counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }
                 .map { "\(Format.count($0.value)) \(words[$0.key] ?? $0.key)" }.joined(separator: ", ")
         }
@@ -117,6 +120,9 @@ package struct CountBulkAction: FleetOperation {
     let verb: String
     let filter: [String: String]
     let all: Bool?
+    /// Only for a replay by a command with its own connections. The endpoint has no such members, because it checks no payloads.
+    package var patch: RawJSON?
+    package var from: String?
 
     /// - Parameters:
     ///   - filter: ``JobFilter/fields``.
@@ -135,11 +141,12 @@ package struct CountBulkAction: FleetOperation {
             throw Problem(.unprocessableContent, "a filter can have only \(names), and none of them can be empty")
         }
         if all == true, verb != .cancel { throw Problem(.unprocessableContent, "'all' is only for cancel; remove it") }
+        if let flaw = from.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem(.unprocessableContent, flaw) }
         var filter = try context.filter(filter)
         // As for a single job, an operator needs no grant to read it.
         filter.access.seesAll = true
         let id = try await context.store.addBulkAction(
-            verb, on: filter, by: context.bulkActor, includesCleanup: all ?? false)
+            verb, on: filter, by: context.bulkActor, includesCleanup: all ?? false, patch: patch, from: from)
         return try await context.bulkAction(id)
     }
 }
