@@ -154,7 +154,8 @@ extension FleetConfiguration {
     }
 
     /// Counts the jobs of a cause, for `gaia dead`.
-    func count(_ verb: String, cause: String, patch: RawJSON? = nil, from step: String? = nil) async throws -> BulkView {
+    func count(_ verb: String, cause: String, patch: RawJSON? = nil, from step: String? = nil) async throws -> BulkView
+    {
         var request = CountBulkAction(verb, filter: ["cause": cause])
         (request.patch, request.from) = (patch, step)
         let counted = try await count(request)
@@ -167,7 +168,9 @@ extension FleetConfiguration {
     func complete(_ counted: BulkView, patience: Duration) async throws -> BulkView {
         let action = try await follow(perform(StartBulkAction(counted.id)), while: .running, patience: patience)
         try action.requireSuccess()
-        if !action.leftAlone.isEmpty { Terminal.error("gaia: some jobs were left alone; see: gaia bulk show \(action.id)") }
+        if !action.leftAlone.isEmpty {
+            Terminal.error("gaia: some jobs were left alone; see: gaia bulk show \(action.id)")
+        }
         if action.isCut { Terminal.error("gaia: more jobs match than one action takes; repeat the command") }
         return action
     }

@@ -114,8 +114,8 @@ struct DeadCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Run discarded jobs again, or publish dead-lettered messages again.",
             discussion: """
-                A group of jobs runs as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has succeeded. A job keeps its \
-                key, its errors and its steps, and starts again at attempt 1. Jobs that have succeeded in the meantime are skipped. \
+                A group of jobs runs as a bulk action, in waves of 1, 5, 25 … jobs. Each wave starts when the last one has \
+                succeeded. A job keeps its key, its errors and its steps, and starts again at attempt 1. \
                 --payload and --patch change the payload; the new payload must be valid for the job's type. \
                 Exit status 1 if a job failed again, 66 if there is no such group or key.
                 """)
@@ -123,7 +123,11 @@ struct DeadCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "A group, a key, or SUBSYSTEM/KEY.")
         var target: String
-        @Option(name: .long, help: "How many messages must succeed before the others follow (default: 1). With 0, the command does not wait.")
+        @Option(
+            name: .long,
+            help:
+                "How many messages must succeed before the others follow (default: 1). With 0, the command does not wait."
+        )
         var canary: Int?
         @Option(
             duration: "How long to wait for the next job of a wave to succeed.", in: .seconds(1) ... .seconds(86_400))

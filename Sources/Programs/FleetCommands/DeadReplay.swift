@@ -199,7 +199,8 @@ extension DeadCommand.Replay {
             throw ProcessFailure(.usage, "a group of jobs always runs in waves of 1, 5, 25 … jobs; remove --canary")
         }
         guard change.isNone && from == nil || RemoteFleet.ofEnvironment == nil else {
-            throw ProcessFailure(.usage, "for a group, --patch and --from need database.url; set it, and unset GAIA_URL")
+            throw ProcessFailure(
+                .usage, "for a group, --patch and --from need database.url; set it, and unset GAIA_URL")
         }
         if !change.isNone {
             let definitions = try await Features.ofProgram.definitions()

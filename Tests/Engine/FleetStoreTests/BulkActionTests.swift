@@ -100,7 +100,9 @@ struct BulkActionTests {
             #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"a":[2],"b":null,"c":1.50}0"# })
             try await ledger.end("state = 'queued'", as: "succeeded")
             for _ in 1...2 { try await ledger.lead() }
-            #expect(try await ledger.lines("select id from gaia.bulk_action where state = 'done' and patch is null") == [id])
+            #expect(
+                try await ledger.lines("select id from gaia.bulk_action where state = 'done' and patch is null") == [id]
+            )
         }
     }
 

@@ -31,7 +31,8 @@ struct FeaturePageTests {
         }
         func expect(_ status: Int, for secret: String) async throws {
             try await eventually("the status \(status)") {
-                try await web.http.send("GET", web.url + "/v1/schedules", authorization: "Bearer \(secret)").status == status
+                try await web.http.send("GET", web.url + "/v1/schedules", authorization: "Bearer \(secret)").status
+                    == status
             }
         }
         try await visitor.open("/tokens?name=support", showing: "No tokens found")

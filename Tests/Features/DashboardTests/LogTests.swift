@@ -104,7 +104,9 @@ struct JobLogPageTests {
     @Test("An error message, which can quote a program's output, is hidden and erased with the log")
     func quotedOutput() async throws {
         let definition = Work.definition(Recorder()) { work, _ in
-            if work.text == "fail" { throw JobFailure(.permanent, code: "exit", message: "status 3: http://quoted.example") }
+            if work.text == "fail" {
+                throw JobFailure(.permanent, code: "exit", message: "status 3: http://quoted.example")
+            }
             return ""
         }
         let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }

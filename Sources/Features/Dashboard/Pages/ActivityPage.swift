@@ -25,7 +25,8 @@ extension DashboardPages {
         if action.verb == "release lock", !isOperator, !settings.hiddenTypes.isEmpty { return .concealed }
         if site.parts.contains(where: { $0.hidesTarget?(context, action) == true }) { return .concealed }
         let text: HTML = "\(action.target, max: 260)"
-        return action.verb.hasSuffix("bulk action") ? "<a href='\(address("/bulk", ["id": action.target]))'>\(text)</a>" : text
+        return action.verb.hasSuffix("bulk action")
+            ? "<a href='\(address("/bulk", ["id": action.target]))'>\(text)</a>" : text
     }
 
     /// Only operators see which user it was, because that is the subject of the job.
