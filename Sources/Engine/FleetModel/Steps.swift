@@ -52,8 +52,9 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
         switch self {
         case .timedOut(let step):
             "the step '\(step)' got no signal in time; catch StepError.timedOut, or wait again with: \(Self.replay(step))"
-        case .callFailed(let step, let state, let code, let message):
-            "the job that the step '\(step)' called has ended as \(state.rawValue) (\(code): \(message.prefix(1_000))); catch "
+        case .callFailed(let step, let state, let code, _):
+            // Without the message: the type of the called job may be hidden, and the job may be erased.
+            "the job that the step '\(step)' called has ended as \(state.rawValue) (\(code)); catch "
                 + "StepError.callFailed, or call it again with: \(Self.replay(step))"
         case .repeated(let step):
             "the step '\(step)' was used twice in one attempt; give each step its own name, in a loop for example with the index"

@@ -92,6 +92,7 @@ struct StepKitTests {
         let failure = JobFailure(.permanent, code: "no-truck", message: "none is left")
         let run = try await alone.run(Order(), script: [approved, .call("ship", fails: failure)])
         #expect(run.failure?.code == "call.failed" && run.failure?.message.contains("no-truck") == true)
+        #expect(run.failure?.message.contains("none is left") == false, "the called job may be hidden, or be erased")
         await #expect(throws: FleetClientError.self) { try await alone.run(Order(), script: [approved]) }
     }
 
