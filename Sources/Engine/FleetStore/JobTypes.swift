@@ -94,7 +94,7 @@ extension FleetStore {
         try await pool.execute(SQL.jobTypes, [.int64(Int64(Self.typesMax))]).map { try JobTypeRecord($0) }
     }
 
-    /// The releases of the workers that hold a lease, the oldest first. Without remote workers.
+    /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one.
     package func releases() async throws -> [ReleaseRecord] {
         try await pool.execute(SQL.statusReleases, [.int64(Int64(Self.workersMax))]).map { row in
             ReleaseRecord(

@@ -67,14 +67,6 @@ struct HistoryView {
     private var period: HistoryPeriod { history.period }
     private var before: String { period.words.before.prefix(1).uppercased() + period.words.before.dropFirst() }
 
-    /// A duration in seconds, with three digits at most.
-    static func time(_ seconds: Double?) -> String {
-        guard let seconds else { return Format.unknown }
-        if seconds < 0.00995 { return Format.tenths(seconds * 1_000) + " ms" }
-        if seconds < 0.9995 { return "\(Int((seconds * 1_000).rounded())) ms" }
-        return Duration.seconds(seconds).text
-    }
-
     /// Short enough for an axis.
     private static func count(_ number: Double) -> String {
         number < 1e6 ? Format.count(Int(number)) : Format.tenths(number / 1e6) + "M"
@@ -126,10 +118,10 @@ struct HistoryView {
         if earlier.total > 0 {
             series.append(.init("Median \(period.words.before)", .previous, values(history.previous, 0.5)))
         }
-        let summary = "The median is \(Self.time(now.quantile(0.5))), and p95 is \(Self.time(now.quantile(0.95)))."
-        let lines = chart("Over time", summary, series) { Self.time($0 / 1_000) }
+        let summary = "The median is \(Format.time(now.quantile(0.5))), and p95 is \(Format.time(now.quantile(0.95)))."
+        let lines = chart("Over time", summary, series) { Format.time($0 / 1_000) }
         func figure(_ title: String, _ value: (LatencyCounts) -> Double?) -> HTML {
-            self.figure(title, Self.time(value(now)), before: value(earlier).map(Self.time))
+            self.figure(title, Format.time(value(now)), before: value(earlier).map(Format.time))
         }
         return """
             <dl class='figures'>\(figure("Mean") { $0.mean })\(figure("Median") { $0.quantile(0.5) })\
@@ -177,7 +169,7 @@ struct HistoryView {
             }
         }
         let bounds =
-            ranges.map { Self.time($0.lower) } + [used[used.count - 1].upper].map { $0.isFinite ? Self.time($0) : "∞" }
+            ranges.map { Format.time($0.lower) } + [used[used.count - 1].upper].map { $0.isFinite ? Format.time($0) : "∞" }
         let ticks = Set((0...3).map { $0 * ranges.count / 3 }).sorted()
         return Chart(
             title: "Share of \(things)", summary: summary,
@@ -211,9 +203,9 @@ struct HistoryView {
             let sum = Self.sum(history.points[start..<start + size])
             return [
                 "\(name(of: history.points[start]))", "\(sum.outcomes.succeeded)", "\(sum.outcomes.discarded)",
-                "\(sum.outcomes.retried)", "\(Self.time(sum.run.quantile(0.5)))",
-                "\(Self.time(sum.run.quantile(0.95)))",
-                "\(Self.time(sum.wait.quantile(0.5)))",
+                "\(sum.outcomes.retried)", "\(Format.time(sum.run.quantile(0.5)))",
+                "\(Format.time(sum.run.quantile(0.95)))",
+                "\(Format.time(sum.wait.quantile(0.5)))",
             ]
         }
     }
@@ -225,29 +217,56 @@ struct HistoryView {
     // MARK: Is it slower?
 
     /// Compares means, which are exact. A recent change hardly moves the mean of a day, so shorter times are compared too.
-    var verdict: HTML {
+    ///
+    /// - Parameter finer: the history of ``finerPeriod``.
+    func verdict(finer: HistoryView?) -> HTML {
         let words = period.words
         var lines = [comparison("The last \(words.length)", total.run, words.before, previousTotal.run)]
         if period == .day {
             let (now, earlier) = (Self.sum(history.points.suffix(4)), Self.sum(history.previous.suffix(4)))
             lines.append(comparison("The last hour", now.run, "at this time yesterday", earlier.run))
         }
-        // The step in which the release came has attempts of both.
-        if let release = history.releases.last, let next = history.points.firstIndex(where: { $0.start > release.at }) {
-            let earlier = (history.previous + history.points[..<max(0, next - 1)]).suffix(period.steps)
-            lines.append(
-                comparison(
-                    "Since release \(release.name, max: 100)",
-                    Self.sum(history.points[next...]).run, "before it", Self.sum(earlier).run))
-        }
+        lines.append(sinceRelease ?? finer?.sinceRelease)
         let known = lines.compactMap { $0 }
-        guard known.isEmpty else { return "\(for: known, { $0 })" }
-        return .notice(
+        var tooEarly: HTML = ""
+        if let release = history.releases.last, sinceRelease == nil, finer?.sinceRelease == nil,
+            (finer ?? self).runs(around: release.at).since.total < DurationChange.countMin
+        {
+            tooEarly = .notice(
+                .note,
+                """
+                <b>Since release \(release.name, max: 100): no comparison yet.</b> It needs \(DurationChange.countMin) \
+                timed attempts after the column in which the release came.
+                """)
+        }
+        guard known.isEmpty else { return "\(for: known, { $0 })\(tooEarly)" }
+        let none = HTML.notice(
             .note,
             """
             <b>No comparison with \(words.before).</b> It needs \(DurationChange.countMin) timed attempts in each period. \
             This one has \(total.run.total), and \(words.before) had \(previousTotal.run.total).
             """)
+        return "\(none)\(tooEarly)"
+    }
+
+    /// If the columns are too wide to judge the latest release: the shortest period that has it.
+    var finerPeriod: HistoryPeriod? {
+        guard let release = history.releases.last, sinceRelease == nil else { return nil }
+        let age = Int((history.now.microsecondsSinceUnixEpoch - release.at.microsecondsSinceUnixEpoch) / 1_000_000)
+        return HistoryPeriod.allCases.first { $0.seconds < period.seconds && age < $0.seconds - $0.seconds / $0.steps }
+    }
+
+    private var sinceRelease: HTML? {
+        guard let release = history.releases.last else { return nil }
+        let (earlier, since) = runs(around: release.at)
+        return comparison("Since release \(release.name, max: 100)", since, "before it", earlier)
+    }
+
+    /// Leaves out the column in which a release came: it has attempts of both.
+    private func runs(around time: PostgresTimestamp) -> (earlier: LatencyCounts, since: LatencyCounts) {
+        let next = history.points.firstIndex { $0.start > time } ?? history.points.count
+        let earlier = (history.previous + history.points[..<max(0, next - 1)]).suffix(period.steps)
+        return (Self.sum(earlier).run, Self.sum(history.points[next...]).run)
     }
 
     private func comparison(_ time: HTML, _ now: LatencyCounts, _ other: String, _ earlier: LatencyCounts) -> HTML? {
@@ -257,8 +276,8 @@ struct HistoryView {
         return .notice(
             change.tone,
             """
-            <b>\(time): \(change.text).</b> <span>An attempt ran for \(Self.time(change.now)) on average, \
-            and for \(Self.time(change.before)) \(other).</span>
+            <b>\(time): \(change.text).</b> <span>An attempt ran for \(Format.time(change.now)) on average, \
+            and for \(Format.time(change.before)) \(other).</span>
             """)
     }
 }

@@ -240,8 +240,9 @@ struct AlarmRules {
                 .warning,
                 "\(Format.count(counts.retried)) of \(Format.count(counts.retried + counts.ended)) attempts of \(type) "
                     + "led to a retry in the last \(AlarmThresholds.retryMinutes) minutes.",
-                command: "to see the jobs: gaia job list --type \(type) --state retrying",
-                link: .init("Show retrying jobs", "/jobs", ["type": type, "state": "retrying"]), size: counts.retried)
+                // In any state: they may have succeeded or been discarded since.
+                command: "to see its latest jobs: gaia job list --type \(type)",
+                link: .init("Show its latest jobs", "/jobs", ["type": type]), size: counts.retried)
         }
         return discarded + retried
     }

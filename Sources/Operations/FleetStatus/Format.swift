@@ -1,3 +1,4 @@
+import FleetModel
 import FleetStore
 import Foundation
 
@@ -37,6 +38,14 @@ package enum Format {
     package static func tenths(_ number: Double) -> String {
         let tenths = Int((number * 10).rounded())
         return "\(tenths / 10).\(tenths % 10)"
+    }
+
+    /// A duration in seconds, with three digits at most.
+    package static func time(_ seconds: Double?) -> String {
+        guard let seconds else { return unknown }
+        if seconds < 0.00995 { return tenths(seconds * 1_000) + " ms" }
+        if seconds < 0.9995 { return "\(Int((seconds * 1_000).rounded())) ms" }
+        return Duration.seconds(seconds).text
     }
 
     /// A latency in seconds, in five characters.

@@ -38,9 +38,10 @@ struct BulkCommand: AsyncParsableCommand {
     private static func print(_ action: BulkView, asJSON: Bool) throws {
         if asJSON { return Terminal.print(try Terminal.json(action)) }
         var lines = action.findings
+        let isEmpty = action.state == .ready && action.jobs == 0
         switch action.state {
         case .counting: break
-        case .ready: lines += [action.effect] + (action.jobs > 0 ? ["To do it: gaia bulk start \(action.id)"] : [])
+        case .ready: lines += isEmpty ? [] : [action.effect, "To do it: gaia bulk start \(action.id)"]
         default: lines.append(action.progress)
         }
         if let job = action.waitsFor { lines.append("Wave \(action.waves) waits for \(job).") }
@@ -48,7 +49,8 @@ struct BulkCommand: AsyncParsableCommand {
         if action.state == .failed, action.changed + action.skipped < action.jobs {
             lines.append("To go on past failures: gaia bulk continue \(action.id)")
         }
-        Terminal.print("\(action.id)  \(action.title): \(action.state.rawValue)")
+        let title = isEmpty ? "No job to \(action.verb.rawValue)" : "\(action.title): \(action.state.rawValue)"
+        Terminal.print("\(action.id)  \(title)")
         for line in lines { Terminal.print("  \(line)") }
     }
 
@@ -76,7 +78,11 @@ struct BulkCommand: AsyncParsableCommand {
                 var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
                 if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
                 try BulkCommand.print(action, asJSON: json)
-                if action.jobs == 0 { throw ProcessFailure(.notFound, "there is no job to \(verb); change the filter") }
+                guard action.jobs == 0 else { return }
+                let advice =
+                    action.verb == .cancel && action.leftAlone["discarded"] != nil
+                    ? "discarded jobs have ended, so use gaia bulk add drop or replay" : "change the filter"
+                throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
             }
         }
     }

@@ -22,7 +22,7 @@ struct DeadCommand: AsyncParsableCommand {
             abstract: "List discarded jobs and dead-lettered messages by cause, the largest first.",
             discussion: """
                 A cause is a type, an error code and a host. If its jobs have different messages, its three largest subgroups \
-                follow it. The messages in the broker are on the first page.
+                follow it, or up to --limit if it is the only cause. The messages in the broker are on the first page.
                 """)
 
         @OptionGroup var settings: SettingsOptions

@@ -11,8 +11,16 @@ struct JobArgument: ParsableArguments {
     var subsystem: String?
 
     func find(_ settings: FleetConfiguration) async throws -> JobIdentity {
-        if let job = try JobCommand.only(await settings.perform(FindJobs(key, in: subsystem)).jobs, key) { return job }
-        throw ProcessFailure(.notFound, "no job has the key '\(key)'")
+        if let job = try await lookUp(settings) { return job }
+        throw ProcessFailure(.notFound, absence)
+    }
+
+    func lookUp(_ settings: FleetConfiguration) async throws -> JobIdentity? {
+        try JobCommand.only(await settings.perform(FindJobs(key, in: subsystem)).jobs, key)
+    }
+
+    var absence: String {
+        "no job has the key '\(key)'; a job that was just published may still be in its queue"
     }
 }
 

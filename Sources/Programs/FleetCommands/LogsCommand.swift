@@ -8,7 +8,7 @@ extension JobCommand {
     struct Logs: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Print what the attempts of a job have logged.",
-            discussion: "A long log has only its start and its end. Exit status 66 if no job has this key.")
+            discussion: "A long log has only its start and its end. Exit status 66 if no job has this key; --follow waits for one.")
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
@@ -23,6 +23,10 @@ extension JobCommand {
         func run() async throws {
             try await report {
                 let loaded = try settings.load()
+                if follow, try await job.lookUp(loaded) == nil {
+                    Terminal.error("gaia: \(job.absence). Waiting for it; Ctrl-C ends this")
+                    while try await job.lookUp(loaded) == nil { try await Task.sleep(for: Self.pause) }
+                }
                 var request = ListLog(try await job.find(loaded))
                 var all: [StoredLogLine] = []
                 while true {

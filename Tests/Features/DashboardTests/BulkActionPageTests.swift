@@ -68,7 +68,8 @@ struct BulkActionPageTests {
                     method, "\(web.url)/v1/bulk-actions\(path)", body: body, authorization: "Bearer \(token)")
             }
             #expect(try await send("POST", "", #"{"verb": "cancel", "filter": {"subjekt": "acme"}}"#).status == 422)
-            let counted = try await send("POST", "", #"{"verb": "cancel", "filter": {"subject": "acme"}}"#)
+            #expect(try await send("POST", "", #"{"verb": "cancel", "filter": {"subject": true}}"#).status == 422)
+            let counted = try await send("POST", "", #"{"verb": "cancel", "filter": {"subject": "acme", "exact": true}}"#)
             let id = try #require(counted.json["id"]?.string, "\(counted)")
             try await eventually("the count") { try await web.fleet.store.bulkAction(id)?.state == .ready }
 

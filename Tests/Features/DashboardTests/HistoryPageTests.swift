@@ -57,7 +57,7 @@ struct HistoryPageTests {
                 }
                 try await visitor.wait("\(links("Types")) === '\(Self.type),test.earlier.v1'")
                 try await visitor.wait("\(links("Causes")) === 'expired,blocked'")
-                try await visitor.open("/", showing: "the <key> has expired")
+                try await visitor.open("/", showing: "The latest of them: the <key> has expired")
                 try await follow(visitor, "[aria-label^=Causes] td a")
                 try await visitor.sees("expired-1")
             }
@@ -110,6 +110,25 @@ struct HistoryPageTests {
                 #expect(try await visitor.value(figures("Outcomes")) == "200 0 0 0 0")
                 let failures = try await visitor.value("$('main [href^=\"/failures\"]').getAttribute('href')")
                 try await visitor.open(failures, showing: "Discarded jobs by cause")
+            }
+        }
+    }
+
+    @Test("A slowdown shows minutes after a release in every period, and until then the page says that it cannot tell")
+    func justReleased() async throws {
+        try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
+            let store = web.fleet.store
+            try await store.addHistory([(Self.type, .seconds(20 * 60), successes(50, taking: .milliseconds(100)))])
+            try await store.pool.script(
+                "insert into gaia.release (subsystem, name, at) values ('test', 'r2', now() - interval '3 minutes')")
+            let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("bo", "view"))
+            #expect(try await viewer.get("/type?name=\(Self.type)").text.contains("r2: no comparison yet"))
+            try await store.addHistory([(Self.type, .zero, successes(10, taking: .milliseconds(400)))])
+            for period in HistoryPeriod.allCases {
+                try await eventually("the verdict under \(period.rawValue)") {
+                    try await viewer.get("/type?name=\(Self.type)&period=\(period.rawValue)").text
+                        .contains("Since release r2: 4.0 times as long")
+                }
             }
         }
     }

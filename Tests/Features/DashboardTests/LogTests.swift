@@ -60,16 +60,20 @@ struct JobLogPageTests {
         try await HTTPFleet.use(definitions: [definition]) { web in
             let token = try await web.addToken("reader", "read:test")
             let environment = overHTTP ? ["GAIA_URL": web.url, "GAIA_TOKEN": token] : web.fleet.place.environment
+            let missing = try await Program.run(try Program.gaia, ["job", "logs", "k"], environment: environment)
+            #expect(missing.status == .exited(66) && missing.output.contains("may still be in its queue"))
+            let following = try Program.start(
+                try Program.gaia, ["job", "logs", "k", "--follow"], environment: environment)
+            defer { try? following.signal(SIGKILL) }
+            #expect(try await following.awaitOutput(containing: "Waiting for it", within: testTimeout))
             try await web.fleet.enqueue([try Job(Work(), key: "k")])
             try await eventually("a line") { try await web.fleet.store.log(of: Ledger.identity("k")).count == 1 }
-            async let following = Program.run(
-                try Program.gaia, ["job", "logs", "k", "--follow"], environment: environment)
             let early = try await Program.run(
                 try Program.gaia, ["job", "logs", "k", "--json"], environment: environment)
             #expect(try JSONValue(Array(early.output.utf8)).array?.count == 1)
             end.open()
-            let run = try await following
-            #expect(run.status.isSuccess && run.output.contains("attempt 1 warning: the last line"), "\(run.output)")
+            let run = (status: await following.exitStatus(within: testTimeout), output: following.capturedOutput)
+            #expect(run.status == .exited(0) && run.output.contains("attempt 1 warning: the last line"), "\(run.output)")
             #expect(run.output.contains("\n    forged") && !(run.output + early.output).utf8.contains(0x1B))
         }
     }

@@ -32,6 +32,8 @@ struct PullHistoryTests {
             for release in ["1", "2", "2"] { _ = try await pull.session("w") { $0.release = release } }
             let history = try await pull.store.history(over: .day)
             #expect(history.releases.map(\.name) == ["1", "2"])
+            _ = try await pull.session("unnamed") { $0.release = nil }
+            #expect(try await pull.store.releases().map(\.release) == ["2"])
         }
     }
 }

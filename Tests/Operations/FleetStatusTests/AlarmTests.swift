@@ -167,6 +167,7 @@ struct AlarmTests {
             ])
         #expect(found.map(\.link.path) == ["/failures", "/jobs", "/type", "/messages", "/failures", "/job"])
         #expect(found.allSatisfy { !$0.advice.contains("gaia ") })
+        #expect(!String(describing: found[1]).contains("retrying"), "the jobs may be discarded by now")
         #expect(found[2].text(hiding: { $0 == "api" }) == "w, api: (hidden)")
     }
 

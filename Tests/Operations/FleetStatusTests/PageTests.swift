@@ -153,6 +153,7 @@ struct PageTests {
 
     @Test("Numbers are short and have units")
     func figures() {
+        #expect([0.004, 0.7, 1.5].map(Format.time) == ["4.0 ms", "700 ms", "1.5 s"])
         #expect(
             [0.0004, 0.012, 0.9997, 4.25, 45, 700, 90_000].map(Format.latency) == [
                 "<1ms", "12ms", "1.0s", "4.3s", "45s", "11min", "25h",

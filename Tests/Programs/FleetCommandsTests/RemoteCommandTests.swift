@@ -102,6 +102,25 @@ struct RemoteCommandTests {
         try await eventually("the replay to succeed") { try await fleet.job("failed")?.state == "succeeded" }
     }
 
+    @Test("The only cause is listed with all its subgroups, and commands that cannot act on it say why")
+    func onlyCause() async throws {
+        let work = Work.definition(Recorder()) { work, _ in
+            if work.text.isEmpty { return "" }
+            throw JobFailure(.permanent, code: "broken", message: "the \(work.text) is broken")
+        }
+        try await HTTPFleet.use(definitions: [work]) { web in
+            let shell = Shell(environment: web.fleet.place.environment)
+            let things = ["door", "roof", "wall", "pump", "lamp"]
+            try await web.fleet.enqueue(things.map { try Job(Work($0), key: $0) })
+            for key in things { _ = try await web.fleet.mailbox.result(of: key) }
+            let list = try await shell("dead list test.work.v1")
+            #expect(things.allSatisfy { list.contains("the \($0) is broken") }, "\(list)")
+            try await shell("dead list test", status: 65, saying: "'test' is neither a whole type")
+            let count = try await shell("bulk add cancel --type test.work.v1", status: 66, saying: "gaia bulk add drop")
+            #expect(count.contains("No job to cancel") && !count.contains("ready"), "\(count)")
+        }
+    }
+
     @Test("A schedule shows a private payload, and runs, only with the grants for its type")
     func grants() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in

@@ -170,7 +170,7 @@ select r.release, r.version, r.workers,
 from (
     select release, version, min(id) as first, array_agg(name order by id) as workers
     from gaia.worker
-    where state <> 'gone' and mode = 'push'
+    where state <> 'gone' and (mode = 'push' or mode = 'remote' and release is not null)
     group by release, version, types_hash
 ) r
 order by r.first

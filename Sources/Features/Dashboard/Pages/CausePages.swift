@@ -72,7 +72,7 @@ extension DashboardPages {
             content: """
                 <header><h1>\(Self.code(group)) <span class='hint'>\(origin(group))</span></h1>
                 <div>\(bulkButton("Drop all", .drop, ["cause": name]))\(bulkButton("Replay", .replay, ["cause": name], isPrimary: true))</div></header>
-                <p id='explanation'>\(content(group.message, of: group.type, max: 1_500))<small>\(Format.jobs(group.count)) ·
+                <p id='explanation'>\(hasOthers ? "The latest message: " : "")\(content(group.message, of: group.type, max: 1_500))<small>\(Format.jobs(group.count)) ·
                 \(group.kind, max: 20) · first \(HTML.time(group.first)) · last \(HTML.time(group.last)) ·
                 <code>d-\(name)</code>\(if: group.isSubgroup, whole)</small></p>
                 \(if: hasOthers, .section("Similar messages", similar))\(HTML.section("Oldest jobs", aside: search, jobs))\(actions)

@@ -31,6 +31,10 @@ extension DashboardPages {
             throw PageError(
                 "No worker has served '\(name)', and it has no history. Choose a name under Types.", status: 404)
         }
+        var finer: HistoryView?
+        if let period = view.finerPeriod {
+            finer = HistoryView(try await store.history(of: name.isEmpty ? nil : name, over: period))
+        }
         let tabs: [HTML] = HistoryPeriod.allCases.map {
             let link = address("/type", ["name": name, "period": $0.rawValue])
             return "<a href='\(link)'\(if: $0 == period, " aria-current='true'")>\($0.words.tab)</a>"
@@ -54,7 +58,7 @@ extension DashboardPages {
             title: title, menu: "/types", refresh: period == .hour ? 5 : 30,
             content: """
                 <header><h1>\(title)</h1><div class='tabs' role='group' aria-label='Period'>\(for: tabs, { $0 })</div></header>
-                <div id='verdict'>\(if: !view.history.isComplete, Self.historyGap)\(view.verdict)</div>
+                <div id='verdict'>\(if: !view.history.isComplete, Self.historyGap)\(view.verdict(finer: finer))</div>
                 \(HTML.section("Outcomes", aside: links, outcomes))
                 \(HTML.section("Run time", aside: "of attempts that succeeded or failed", view.runCharts))
                 \(HTML.section("Wait", aside: "from published or due until the first claim", view.waitCharts))\(types)
@@ -80,7 +84,7 @@ extension DashboardPages {
         ) {
             [
                 .link(toType: $0.type, over: period), "\($0.outcomes.succeeded)", "\($0.outcomes.discarded)",
-                "\(HistoryView.time($0.meanWait))", "\(HistoryView.time($0.meanRun))",
+                "\(Format.time($0.meanWait))", "\(Format.time($0.meanRun))",
             ]
         }
         return .section("Types", aside: "<a href='\(address("/types", ["name": subsystem]))'>All types</a>", table)

@@ -60,7 +60,7 @@ extension DashboardPages {
                 """
                 <a href='\(address("/failure", ["group": cause.name]))'>\(Self.code(cause))</a> \
                 <span class='hint'>\(origin(cause))</span>\
-                \(if: !isHidden, "<small>\(cause.message, max: 140)</small>")
+                \(if: !isHidden, "<small>\(cause.count > 1 ? "The latest of them: " : "")\(cause.message, max: 140)</small>")
                 """,
                 "\(cause.lastHour)", .time(cause.last),
             ]
@@ -77,7 +77,7 @@ extension DashboardPages {
             return [
                 "\(HTML.link(toType: $0.type))\(if: unsure > 0, "<small>\(unsure) indeterminate</small>")",
                 counts.discarded > 0 ? .badge(Format.count(counts.discarded), .bad) : "0", "\(counts.retried)",
-                "\(counts.succeeded)", "\(HistoryView.time($0.meanRun))",
+                "\(counts.succeeded)", "\(Format.time($0.meanRun))",
             ]
         }
         return .section(

@@ -66,7 +66,7 @@ extension DashboardPages {
                 "\(Format.count(row.ready))",
                 "\(oldest(row, frame, state))", "\(Format.count(row.unacknowledged))", "\(Format.count(row.consumers))",
                 "\(Format.rate(row.rates?.ended))",
-                "\(HistoryView.time(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
+                "\(Format.time(row.rates?.run.quantile(0.95)))", pauseButton(row.name, paused),
             ]
         }
     }
@@ -77,7 +77,7 @@ extension DashboardPages {
         if let since = queues.compactMap({ state.unservedSince[$0.queue.name] }).min() {
             return "≥ \(Format.span(state.now - since))"
         }
-        return queues.compactMap(\.oldest).max().map { "≈ \(HistoryView.time($0))" } ?? Format.unknown
+        return queues.compactMap(\.oldest).max().map { "≈ \(Format.time($0))" } ?? Format.unknown
     }
 
     // MARK: Events

@@ -49,8 +49,8 @@ extension DashboardPages {
             }
             return [
                 "\(name(type))\(about ?? "")", "\(sums[type]?.outcomes.succeeded ?? 0)",
-                "\(sums[type]?.outcomes.discarded ?? 0)", "\(HistoryView.time(sums[type]?.meanWait))",
-                "\(HistoryView.time(sums[type]?.meanRun))\(Self.change(sums[type], earlier[type]))",
+                "\(sums[type]?.outcomes.discarded ?? 0)", "\(Format.time(sums[type]?.meanWait))",
+                "\(Format.time(sums[type]?.meanRun))\(Self.change(sums[type], earlier[type]))",
                 "\(if: isOperator, enqueue)\(pauseButton(type, paused))",
             ]
         }

@@ -118,7 +118,7 @@ package struct CountBulkAction: FleetOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/bulk-actions", needs: .grant(.operate), members: ["verb", "filter", "all"])
     let verb: String
-    let filter: [String: String]
+    let filter: [String: JSONValue]
     let all: Bool?
     /// Only for a replay by a command with its own connections. The endpoint has no such members, because it checks no payloads.
     package var patch: RawJSON?
@@ -128,21 +128,29 @@ package struct CountBulkAction: FleetOperation {
     ///   - filter: ``JobFilter/fields``.
     ///   - all: whether to cancel clean-up jobs too.
     package init(_ verb: String, filter: [String: String], all: Bool = false) {
-        (self.verb, self.filter, self.all) = (verb, filter, all)
+        (self.verb, self.filter, self.all) = (verb, filter.mapValues { .string($0) }, all)
     }
 
     package func run(in context: OperationContext) async throws -> BulkView {
         guard let verb = BulkAction.Verb(rawValue: verb) else {
             throw Problem(.unprocessableContent, "'verb' must be replay, cancel or drop")
         }
+        var fields: [String: String] = [:]
+        for (name, value) in filter {
+            switch value {
+            case .string(let text): fields[name] = text
+            case .bool(let isExact) where name == "exact": fields[name] = String(isExact)
+            default: throw Problem(.unprocessableContent, "the values of a filter must be strings; 'exact' can be a Boolean")
+            }
+        }
         // A misspelt condition must not widen the action.
-        guard filter.allSatisfy({ JobFilter.fieldNames.contains($0.key) && !$0.value.isEmpty }) else {
+        guard fields.allSatisfy({ JobFilter.fieldNames.contains($0.key) && !$0.value.isEmpty }) else {
             let names = JobFilter.fieldNames.joined(separator: ", ")
             throw Problem(.unprocessableContent, "a filter can have only \(names), and none of them can be empty")
         }
         if all == true, verb != .cancel { throw Problem(.unprocessableContent, "'all' is only for cancel; remove it") }
         if let flaw = from.flatMap({ StepLimit.flaw(inName: $0) }) { throw Problem(.unprocessableContent, flaw) }
-        var filter = try context.filter(filter)
+        var filter = try context.filter(fields)
         // As for a single job, an operator needs no grant to read it.
         filter.access.seesAll = true
         let id = try await context.store.addBulkAction(

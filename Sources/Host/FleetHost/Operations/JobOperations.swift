@@ -330,10 +330,15 @@ package struct ListFailures: FleetOperation {
         }
         let cause = of.flatMap { DiscardedGroup.name(in: $0) }
         if let of, cause?.contains("-") ?? ((try? JobType(validating: of)) == nil) {
-            throw Problem(.unprocessableContent, "'of' must be a type, or a cause such as d-1a2b3c4d5e6f")
+            throw Problem(.unprocessableContent, "'\(of.prefix(120))' is neither a whole type such as api.request.v1 nor a cause such as d-1a2b3c4d5e6f; "
+ + "leave it out to list the causes of all types")
         }
-        let groups = try await context.store.discardedGroups(
+        var groups = try await context.store.discardedGroups(
             of: cause ?? of, offset: offset, atMost: limit + 1, subgroupsMax: 3)
+        // A single cause leaves room for more.
+        if offset == 0, groups.count == 1, groups[0].subgroups.count == 3, limit > 3 {
+            groups[0].subgroups = try await context.store.discardedGroups(of: groups[0].name, atMost: limit)
+        }
         return Answer(
             groups: groups.prefix(limit).map { Group($0, isHidden: context.hides($0.type)) },
             next: groups.count > limit ? offset + limit : nil)
