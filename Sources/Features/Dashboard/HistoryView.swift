@@ -169,7 +169,8 @@ struct HistoryView {
             }
         }
         let bounds =
-            ranges.map { Format.time($0.lower) } + [used[used.count - 1].upper].map { $0.isFinite ? Format.time($0) : "∞" }
+            ranges.map { Format.time($0.lower) }
+            + [used[used.count - 1].upper].map { $0.isFinite ? Format.time($0) : "∞" }
         let ticks = Set((0...3).map { $0 * ranges.count / 3 }).sorted()
         return Chart(
             title: "Share of \(things)", summary: summary,

@@ -318,7 +318,9 @@ package struct JobExplainer: Sendable {
                 [.init(at: record.createdAt, what: "created\(producer)")]
             }
         let wait =
-            record.waited.map { " after \(record.lacksPublishTime ? "at least " : "")\(Format.time($0 / .seconds(1))) in the queue" }
+            record.waited.map {
+                " after \(record.lacksPublishTime ? "at least " : "")\(Format.time($0 / .seconds(1))) in the queue"
+            }
             ?? " after an unknown time in the queue"
         if let at = record.startedAt, at != job.claimedAt { events.append(.init(at: at, what: "first claimed\(wait)")) }
         for error in errors(record) {

@@ -8,7 +8,9 @@ extension JobCommand {
     struct Logs: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Print what the attempts of a job have logged.",
-            discussion: "A long log has only its start and its end. Exit status 66 if no job has this key; --follow waits for one.")
+            discussion:
+                "A long log has only its start and its end. Exit status 66 if no job has this key; --follow waits for one."
+        )
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument

@@ -69,7 +69,8 @@ struct BulkActionPageTests {
             }
             #expect(try await send("POST", "", #"{"verb": "cancel", "filter": {"subjekt": "acme"}}"#).status == 422)
             #expect(try await send("POST", "", #"{"verb": "cancel", "filter": {"subject": true}}"#).status == 422)
-            let counted = try await send("POST", "", #"{"verb": "cancel", "filter": {"subject": "acme", "exact": true}}"#)
+            let counted = try await send(
+                "POST", "", #"{"verb": "cancel", "filter": {"subject": "acme", "exact": true}}"#)
             let id = try #require(counted.json["id"]?.string, "\(counted)")
             try await eventually("the count") { try await web.fleet.store.bulkAction(id)?.state == .ready }
 

@@ -73,7 +73,8 @@ struct JobLogPageTests {
             #expect(try JSONValue(Array(early.output.utf8)).array?.count == 1)
             end.open()
             let run = (status: await following.exitStatus(within: testTimeout), output: following.capturedOutput)
-            #expect(run.status == .exited(0) && run.output.contains("attempt 1 warning: the last line"), "\(run.output)")
+            #expect(
+                run.status == .exited(0) && run.output.contains("attempt 1 warning: the last line"), "\(run.output)")
             #expect(run.output.contains("\n    forged") && !(run.output + early.output).utf8.contains(0x1B))
         }
     }

@@ -156,7 +156,9 @@ struct AlarmTests {
             ($0.indeterminateJobs, $0.indeterminateJob) = (1, "api/k")
         }
         fleet.failures.jobsByType = ["a.b.v1": 2, "api.request.v1": 222]
-        fleet.attempts = ["a.b.v1": OutcomeCounts(succeeded: 5, retried: 45), "a.c.v1": OutcomeCounts(succeeded: 99, retried: 20)]
+        fleet.attempts = [
+            "a.b.v1": OutcomeCounts(succeeded: 5, retried: 45), "a.c.v1": OutcomeCounts(succeeded: 99, retried: 20),
+        ]
         let found = alarms(snapshot(fleet, queues: [.init(name: "gaia.dead", ready: 3, consumers: 0)]))
         #expect(
             found.map(\.text) == [

@@ -140,7 +140,8 @@ package struct CountBulkAction: FleetOperation {
             switch value {
             case .string(let text): fields[name] = text
             case .bool(let isExact) where name == "exact": fields[name] = String(isExact)
-            default: throw Problem(.unprocessableContent, "the values of a filter must be strings; 'exact' can be a Boolean")
+            default:
+                throw Problem(.unprocessableContent, "the values of a filter must be strings; 'exact' can be a Boolean")
             }
         }
         // A misspelt condition must not widen the action.

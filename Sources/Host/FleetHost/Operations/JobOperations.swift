@@ -330,8 +330,10 @@ package struct ListFailures: FleetOperation {
         }
         let cause = of.flatMap { DiscardedGroup.name(in: $0) }
         if let of, cause?.contains("-") ?? ((try? JobType(validating: of)) == nil) {
-            throw Problem(.unprocessableContent, "'\(of.prefix(120))' is neither a whole type such as api.request.v1 nor a cause such as d-1a2b3c4d5e6f; "
- + "leave it out to list the causes of all types")
+            throw Problem(
+                .unprocessableContent,
+                "'\(of.prefix(120))' is neither a whole type such as api.request.v1 nor a cause such as d-1a2b3c4d5e6f; "
+                    + "leave it out to list the causes of all types")
         }
         var groups = try await context.store.discardedGroups(
             of: cause ?? of, offset: offset, atMost: limit + 1, subgroupsMax: 3)
