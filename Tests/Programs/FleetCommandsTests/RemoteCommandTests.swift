@@ -115,7 +115,7 @@ struct RemoteCommandTests {
             for key in things { _ = try await web.fleet.mailbox.result(of: key) }
             let list = try await shell("dead list test.work.v1")
             #expect(things.allSatisfy { list.contains("the \($0) is broken") }, "\(list)")
-            try await shell("dead list test", status: 65, saying: "'test' is neither a whole type")
+            try await shell("dead list test", status: 64, saying: "'test' is neither a whole type")
             let count = try await shell("bulk add cancel --type test.work.v1", status: 66, saying: "gaia bulk add drop")
             #expect(count.contains("No job to cancel") && !count.contains("ready"), "\(count)")
         }
