@@ -272,6 +272,64 @@ struct BulkActionTests {
         }
     }
 
+    @Test("A restore also stops the replays that have failed or have only been counted")
+    func restoreOfWaitingReplays() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.checkTimeline()
+            try await ledger.add(2, to: "acme")
+            try await ledger.end("true", as: "discarded")
+            let (counted, failed) = try await (ledger.count(.replay, JobFilter()), ledger.start(.replay, JobFilter()))
+            try await ledger.lead()
+            try await ledger.end("state = 'queued'", as: "discarded")
+            for _ in 1...2 { try await ledger.lead() }
+            #expect(try await ledger.progress(failed) == "failed 1+0/2")
+
+            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.store.checkTimeline()
+            #expect(try await ledger.store.startBulkAction(counted, by: "ada"))
+            try await ledger.lead()
+            #expect(try await ledger.progress(failed) == "stopped 1+0/2")
+            #expect(try await ledger.progress(counted) == "stopped 0+0/2")
+        }
+    }
+
+    @Test("A job that has failed again is still replayed before its callers and its clean-up job")
+    func orderAfterSecondFailure() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.add(4, to: "k")
+            try await ledger.end("true", as: "discarded")
+            // They have failed in the order of their keys. k-2 has called k-3, which has called k-4.
+            try await ledger.pool.script(
+                """
+                update gaia.job
+                set finished_at = now() + right(key, 1)::int * interval '1 second', is_cleanup = key = 'k-1', is_called = key > 'k-2';
+                insert into gaia.step (subsystem, key, name, number, kind, state, token, started_at, child_subsystem, child_key)
+                select 'test', 'k-' || n, 'child', 1, 'call', 'waiting', 1, now(), 'test', 'k-' || n + 1 from generate_series(2, 3) n
+                """)
+            _ = try await ledger.count(.replay, JobFilter())
+            let order = try await ledger.lines("select key from gaia.bulk_job order by place, key")
+            #expect(order == ["k-4", "k-3", "k-2", "k-1"])
+        }
+    }
+
+    @Test("An erasure stops a replay whose patch names the person, and no other")
+    func erasedInPatch() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let store = ledger.store
+            try await ledger.add(1, to: "acme")
+            try await ledger.end("true", as: "discarded")
+            for name in ["mina", "minator"] {
+                let id = try await store.addBulkAction(
+                    .replay, on: JobFilter(), by: "ada", patch: RawJSON(#"{"to":"\#(name)"}"#), within: testTimeout)
+                #expect(try await store.startBulkAction(id, by: "ada"))
+            }
+            _ = try await store.beginErasure(of: "mina", patience: .zero)
+            _ = try await store.eraseJobs(of: "mina", patience: .zero)
+            let actions = try await ledger.lines("select concat(state, patch) from gaia.bulk_action order by 1")
+            #expect(actions == [#"running{"to":"minator"}"#, "stopped"])
+        }
+    }
+
     @Test("The leader finishes a count, old counts expire, and an erasure removes the filter")
     func upkeep() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

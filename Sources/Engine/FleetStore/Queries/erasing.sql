@@ -55,9 +55,17 @@ update gaia.operator_action set actor = '(erased)' where actor = any ($1::text[]
 
 -- name: eraseFilters
 -- Removes the filters of bulk actions that name a person. A run is often named after its person. An action that has been counted goes on.
+-- But one whose patch names the person ends, or it would write them into more payloads.
 -- $1 id
-update gaia.bulk_action set filter = null, search_cursor = '', state = case state when 'counting' then 'abandoned' else state end
-where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0;
+update gaia.bulk_action
+set filter = null, search_cursor = '', (state, patch) = (
+    select case
+            when state = 'counting' or is_named and state = 'ready' then 'abandoned'
+            when is_named and state in ('running', 'failed') then 'stopped'
+            else state end,
+        case when not is_named then patch end
+    from gaia.patch_names(patch, $1) is_named)
+where strpos(filter ->> 'subject', $1) > 0 or strpos(filter ->> 'run', $1) > 0 or gaia.patch_names(patch, $1);
 
 -- name: eraseScreen
 -- For each job of a message: whether it names erased people, and if so, what is left of its payload.

@@ -22,6 +22,12 @@ exception when data_exception or program_limit_exceeded then
     return null;
 end $$;
 
+-- Whether a patch has a string that is this person's id.
+create or replace function gaia.patch_names(patch text, person text) returns boolean
+language sql stable as $$
+    select strpos(patch, to_json(person)::text) > 0 or strpos(patch, to_json('user:' || person)::text) > 0
+$$;
+
 -- Why an action leaves a job alone: 'clean-up', 'dropped', 'run-cancelled', 'no-step', 'unpatchable' or the job's state. Null if none.
 create or replace function gaia.bulk_objection(a gaia.bulk_action, j gaia.job) returns text
 language sql stable as $$
@@ -39,29 +45,36 @@ language sql stable as $$
     end
 $$;
 
--- When the first of the jobs of groups was enqueued that have failed with this child, directly or through other calls.
-create or replace function gaia.grouped_caller_time(the_subsystem text, the_key text) returns timestamptz
+-- The order of a replay: by the time of the failure, or for the jobs of a group by when they were enqueued. Clean-up jobs come last.
+-- The failures alone would not do, since a job that has failed again is newer than the jobs that it has made fail.
+create or replace function gaia.replay_place(is_cleanup boolean, grouped_at timestamptz, failed_at timestamptz) returns bigint[]
 language sql stable as $$
-    with recursive caller (subsystem, key, at) as (
-        select the_subsystem, the_key, null::timestamptz
+    select array[
+        coalesce(gaia.microseconds(least(grouped_at, case when not is_cleanup then failed_at end)), ~(1::bigint << 63)),
+        gaia.microseconds(failed_at)]
+$$;
+
+-- A child comes before the jobs that have failed with it, directly or through other calls. The more of them it has, the earlier.
+create or replace function gaia.child_place(child gaia.job) returns bigint[]
+language sql stable as $$
+    with recursive caller (subsystem, key, grouped_at, failed_at) as (
+        select child.subsystem, child.key, case when child.group_name is not null then child.created_at end, child.finished_at
         union
         select j.* from caller c,
             lateral (select * from gaia.step where child_key = c.key and child_subsystem = c.subsystem offset 0) s,
             lateral (
-                select subsystem, key, case when group_name is not null then created_at end from gaia.job
+                select subsystem, key, case when group_name is not null then created_at end, finished_at from gaia.job
                 where subsystem = s.subsystem and key = s.key and state = 'discarded' offset 0) j)
-    select min(at) from (select at from caller limit 100) c
+    select gaia.replay_place(child.is_cleanup, min(grouped_at), min(failed_at)) || (1 - count(*)) from (select * from caller limit 101) c
 $$;
 
--- The order of an action. A job is cancelled before the jobs whose end would let it start. A child is replayed before its caller,
--- which has failed after it, and the jobs of a group as they were enqueued.
+-- The order of an action. A job is cancelled before the jobs whose end would let it start.
 create or replace function gaia.bulk_place(verb text, j gaia.job) returns bigint[]
 language sql stable as $$
     select case
-        when verb <> 'cancel' then array[
-            gaia.microseconds(least(j.finished_at, case when j.group_name is not null then j.created_at end,
-                case when j.is_called then gaia.grouped_caller_time(j.subsystem, j.key) end)),
-            gaia.microseconds(j.finished_at)]
+        when verb <> 'cancel' and j.is_called then gaia.child_place(j)
+        when verb <> 'cancel' then
+            gaia.replay_place(j.is_cleanup, case when j.group_name is not null then j.created_at end, j.finished_at) || 0::bigint
         when j.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem), '{0}')
         else array[
@@ -171,7 +184,7 @@ declare
     held text[] := '{}';
 begin
     select * into a from gaia.bulk_action
-    where id = the_id and state = 'running' and exists (select from gaia.leader where term = the_term)
+    where id = the_id and state in ('running', 'failed') and exists (select from gaia.leader where term = the_term)
     for update skip locked;
     if not found then
         return false;
@@ -179,10 +192,12 @@ begin
     old := a;
     -- The database has gone back in time, so jobs that look discarded may have been replayed, and have had their effect.
     if a.verb = 'replay' and (gaia.may_have_ended(~(1::bigint << 63))
-        or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > a.changed_at)) then
+        or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > a.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = a.id;
         insert into gaia.operator_action (actor, verb, target, outcome)
         values ('dispatcher', 'stop bulk action', a.id, 'Stopped after a failover or a restore. Its other jobs may have run already.');
+        return false;
+    elsif a.state = 'failed' then
         return false;
     end if;
     select coalesce(array_agg(job order by n) filter (where verdict = 'busy'), '{}'),
@@ -282,6 +297,10 @@ begin
     update gaia.bulk_action set state = case state when 'failed' then 'stopped' else 'abandoned' end
     where has_rows and (state in ('counting', 'ready') and changed_at < now() - interval '1 hour'
         or state = 'failed' and changed_at < now() - interval '7 days');
+    -- A replay from before a failover or a restore must not be offered for continuing. gaia.bulk_advance stops it, and says why.
+    perform gaia.bulk_advance(id, the_term) from gaia.bulk_action
+    where has_rows and state = 'failed'
+      and created_at < (select max(noticed_at) from gaia.timeline where cause in ('failover', 'restore'));
     select id into ended from gaia.bulk_action where has_rows and state in ('done', 'stopped', 'abandoned') limit 1;
     if not found then
         return false;
