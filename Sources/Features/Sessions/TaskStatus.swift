@@ -63,7 +63,8 @@ struct TaskStatus: StatusPart {
             let tasks = stuck.count == 1 ? "1 task has" : "\(Format.capped(stuck.count)) tasks have"
             return Alarm(
                 .bad, "\(tasks) waited up to \(Format.span(stuck.oldest / .seconds(1))): \(stuck.reason).",
-                "start \(web)such a session", command: "see gaia session list", link: .workers, fault: .offersStuck, place: "subsystem session")
+                "start \(web)such a session", command: "see gaia session list", link: .workers, fault: .offersStuck,
+                place: "subsystem session")
         }
         return report
     }

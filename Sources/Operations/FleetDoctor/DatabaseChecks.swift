@@ -17,14 +17,16 @@ enum DatabaseChecks {
             [
                 Finding(
                     .schemaBehind, "database", "The database has no schema for the fleet.",
-                    remedy: "run gaia migrate as the owner of the schema", advice: "migrate the database as the owner of the schema")
+                    remedy: "run gaia migrate as the owner of the schema",
+                    advice: "migrate the database as the owner of the schema")
             ]
         case .behind(let names):
             [
                 Finding(
                     .schemaBehind, "database",
                     "The schema is older than this program's: \(names.joined(separator: ", ")).",
-                    remedy: "run gaia migrate as the owner of the schema", advice: "migrate the database as the owner of the schema")
+                    remedy: "run gaia migrate as the owner of the schema",
+                    advice: "migrate the database as the owner of the schema")
             ]
         case .ahead(let names):
             [
@@ -58,7 +60,8 @@ enum DatabaseChecks {
             findings.append(
                 Finding(
                     .databaseEncoding, "database", "The encoding is \(server.encoding).",
-                    remedy: "create the database again: create database … encoding 'UTF8' template template0", advice: "create the database again, with the encoding UTF8"))
+                    remedy: "create the database again: create database … encoding 'UTF8' template template0",
+                    advice: "create the database again, with the encoding UTF8"))
         }
         return findings
     }
@@ -80,14 +83,16 @@ enum DatabaseChecks {
             findings.append(
                 Finding(
                     .synchronousCommitOff, "database", "synchronous_commit is off.",
-                    remedy: "set synchronous_commit = on in postgresql.conf; alter database … reset synchronous_commit", advice: "turn it on for the server and the database")
+                    remedy: "set synchronous_commit = on in postgresql.conf; alter database … reset synchronous_commit",
+                    advice: "turn it on for the server and the database")
             )
         }
         for role in database.roles where role.commitsAsynchronously {
             findings.append(
                 Finding(
                     .synchronousCommitOff, "role \(role.name)", "synchronous_commit is off for this role.",
-                    remedy: "run alter role \(role.name) reset synchronous_commit, and the same with in database NAME", advice: "reset it for this role"))
+                    remedy: "run alter role \(role.name) reset synchronous_commit, and the same with in database NAME",
+                    advice: "reset it for this role"))
         }
         for standby in database.standbys where standby.isSynchronous == false {
             findings.append(
@@ -120,7 +125,8 @@ enum DatabaseChecks {
                     .transactionOld, "database", "A transaction has been open for \(age).",
                     remedy:
                         "find it: select pid, usename, query from pg_stat_activity order by xact_start; end it, and set "
-                        + "idle_in_transaction_session_timeout", advice: "end it, and set idle_in_transaction_session_timeout"))
+                        + "idle_in_transaction_session_timeout",
+                    advice: "end it, and set idle_in_transaction_session_timeout"))
         }
         if let time = server.vanishedAfter, time > thresholds.vanishedSessionMax {
             findings.append(

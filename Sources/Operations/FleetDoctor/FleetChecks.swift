@@ -51,7 +51,8 @@ enum FleetChecks {
             findings.append(
                 Finding(
                     .deadMany, "queue \(FleetBroker.deadQueue)", "The queue has \(messages) dead-lettered messages.",
-                    remedy: "list them with gaia dead list, then use gaia dead replay or gaia dead drop", advice: "replay or drop them under Failures"))
+                    remedy: "list them with gaia dead list, then use gaia dead replay or gaia dead drop",
+                    advice: "replay or drop them under Failures"))
         }
         if let messages = deployment.broker?.queues[FleetBroker.unroutableQueue]?.messages, messages > threshold {
             findings.append(

@@ -16,7 +16,8 @@ enum NodeChecks {
         return [("memory", Fault.memoryAlarm), ("disk", .diskAlarm)].filter { alarm.contains($0.0) }.map {
             Finding(
                 $1, "broker", "The broker is \(alarm).",
-                remedy: "find the node with rabbitmq-diagnostics alarms, and free \($0) there", advice: "free \($0) on the node")
+                remedy: "find the node with rabbitmq-diagnostics alarms, and free \($0) there",
+                advice: "free \($0) on the node")
         }
     }
 
@@ -37,7 +38,8 @@ enum NodeChecks {
             findings.append(
                 Finding(
                     .featureFlag, "broker", "These feature flags are disabled: \(disabled.joined(separator: ", ")).",
-                    remedy: "when all nodes have the same version, run: rabbitmqctl enable_feature_flag all", advice: "enable them when all nodes have the same version"))
+                    remedy: "when all nodes have the same version, run: rabbitmqctl enable_feature_flag all",
+                    advice: "enable them when all nodes have the same version"))
         }
         return findings
     }
@@ -50,7 +52,8 @@ enum NodeChecks {
             return [
                 Finding(
                     .nodeDown, place, "The node belongs to the cluster but is not running.",
-                    remedy: "start it; to remove it for good: rabbitmqctl forget_cluster_node \(node.name)", advice: "start it, or remove it from the cluster")
+                    remedy: "start it; to remove it for good: rabbitmqctl forget_cluster_node \(node.name)",
+                    advice: "start it, or remove it from the cluster")
             ]
         }
         var findings: [Finding] = []

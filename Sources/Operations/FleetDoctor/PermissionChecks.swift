@@ -23,7 +23,8 @@ enum PermissionChecks {
             findings.append(
                 Finding(
                     .guestPassword, "user guest", "The user can log in with the password guest.",
-                    remedy: "create another administrator, then run: rabbitmqctl delete_user guest", advice: "create another administrator, then delete this user"))
+                    remedy: "create another administrator, then run: rabbitmqctl delete_user guest",
+                    advice: "create another administrator, then delete this user"))
         }
         return findings
     }
@@ -56,7 +57,8 @@ enum PermissionChecks {
             let kinds = roles.map(\.rawValue).sorted().joined(separator: " and ")
             return Finding(
                 .userShared, "user \(name)", "Different kinds of processes are connected as this user: \(kinds).",
-                remedy: "create separate users with gaia topology users, and set GAIA_AMQP_URL for each", advice: "create separate users, and set GAIA_AMQP_URL for each")
+                remedy: "create separate users with gaia topology users, and set GAIA_AMQP_URL for each",
+                advice: "create separate users, and set GAIA_AMQP_URL for each")
         }
     }
 
@@ -87,7 +89,8 @@ enum PermissionChecks {
             findings.append(
                 Finding(
                     .permissionMissing, "user \(user.name)",
-                    "This \(part) user lacks permissions: \(missing.joined(separator: "; ")).", remedy: remedy, advice: "give each role its own user, with the permissions in docs/roles.md"))
+                    "This \(part) user lacks permissions: \(missing.joined(separator: "; ")).", remedy: remedy,
+                    advice: "give each role its own user, with the permissions in docs/roles.md"))
         }
         if !wide.isEmpty {
             findings.append(
@@ -125,7 +128,8 @@ enum PermissionChecks {
         return [
             Finding(
                 .tagWide, "user \(user.name)", "The user has the tag \(wide.joined(separator: ", ")).",
-                remedy: "rabbitmqctl set_user_tags \(user.name) \(allowed.sorted().joined(separator: " "))", advice: "remove the tag")
+                remedy: "rabbitmqctl set_user_tags \(user.name) \(allowed.sorted().joined(separator: " "))",
+                advice: "remove the tag")
         ]
     }
 

@@ -22,13 +22,18 @@ enum QueueChecks {
     private static func deliveryLimit(_ wanted: AMQPQueue, _ traits: QueueTraits, _ place: String) -> [Finding] {
         guard case .int(let limit)? = wanted.arguments["x-delivery-limit"] else { return [] }
         guard let found = traits.least("delivery-limit"), found >= 0 else {
-            return [Finding(.deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: recreate, advice: TopologyChecks.replace)]
+            return [
+                Finding(
+                    .deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: recreate,
+                    advice: TopologyChecks.replace)
+            ]
         }
         guard found < Double(limit) else { return [] }
         return [
             Finding(
                 .deliveryLimitLow, place, "The delivery limit is \(Int(found)) instead of \(limit).",
-                remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(recreate)", advice: TopologyChecks.replace)
+                remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(recreate)",
+                advice: TopologyChecks.replace)
         ]
     }
 
@@ -68,7 +73,8 @@ enum QueueChecks {
                 .queueUnlimited, place,
                 "The queue has no length limit; the policy \(isIntake ? "gaia-intake" : "gaia-dead-letters") would set one.",
                 remedy:
-                    "run rabbitmqctl import_definitions configs/rabbitmq/definitions.json, or rabbitmqctl set_policy", advice: "import configs/rabbitmq/definitions.json, or set a policy")
+                    "run rabbitmqctl import_definitions configs/rabbitmq/definitions.json, or rabbitmqctl set_policy",
+                advice: "import configs/rabbitmq/definitions.json, or set a policy")
         ]
     }
 

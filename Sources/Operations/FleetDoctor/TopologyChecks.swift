@@ -19,7 +19,11 @@ enum TopologyChecks {
     private static func exchange(_ wanted: AMQPExchange, _ broker: BrokerState) -> [Finding] {
         let place = "exchange \(wanted.name)"
         guard let found = broker.exchanges[wanted.name] else {
-            return [Finding(.exchangeMissing, place, "It does not exist.", remedy: apply, advice: "apply the topology, or import the definitions")]
+            return [
+                Finding(
+                    .exchangeMissing, place, "It does not exist.", remedy: apply,
+                    advice: "apply the topology, or import the definitions")
+            ]
         }
         guard let traits = found.traits else { return [] }
         guard traits.kind == wanted.kind, traits.isDurable == wanted.durable else {
@@ -46,7 +50,11 @@ enum TopologyChecks {
     private static func queue(_ wanted: AMQPQueue, _ broker: BrokerState) -> [Finding] {
         let place = "queue \(wanted.name)"
         guard let found = broker.queues[wanted.name] else {
-            return [Finding(.queueMissing, place, "It does not exist.", remedy: apply, advice: "apply the topology, or import the definitions")]
+            return [
+                Finding(
+                    .queueMissing, place, "It does not exist.", remedy: apply,
+                    advice: "apply the topology, or import the definitions")
+            ]
         }
         let single = "x-single-active-consumer"
         if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .truth(true) {
@@ -78,7 +86,8 @@ enum TopologyChecks {
         let key = wanted.routingKey.isEmpty ? "" : " with the key \(wanted.routingKey)"
         return [
             Finding(
-                .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).", remedy: apply, advice: "apply the topology, or import the definitions")
+                .bindingMissing, "queue \(queue)", "The queue is not bound to \(wanted.exchange)\(key).", remedy: apply,
+                advice: "apply the topology, or import the definitions")
         ]
     }
 }

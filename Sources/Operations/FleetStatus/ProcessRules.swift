@@ -36,7 +36,8 @@ package struct ProcessRules {
                 Alarm(
                     .bad,
                     "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
-                    "check the dispatcher's log", command: "see also gaia doctor", link: .scheduled, fault: isFault ? .scheduledOverdue : nil,
+                    "check the dispatcher's log", command: "see also gaia doctor", link: .scheduled,
+                    fault: isFault ? .scheduledOverdue : nil,
                     place: "scheduled jobs"))
         }
         return alarms
@@ -60,7 +61,11 @@ package struct ProcessRules {
         guard ledger != nil else { return [] }
         let shown = present.count { !$0.isRelay }
         if shown == 0 {
-            return [Alarm(.bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers, fault: .workerAbsent)]
+            return [
+                Alarm(
+                    .bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers,
+                    fault: .workerAbsent)
+            ]
         }
         var alarms: [Alarm] = []
         if let all = ledger?.overview.workers, all > shown,
@@ -96,7 +101,8 @@ package struct ProcessRules {
                 Alarm(
                     .bad,
                     "\(Format.list(stalls.map(\.name))) received jobs but claimed none for \(Format.span(Double(longest))).",
-                    "look for the reason in its log or its /health/claims, then restart it", link: .workers, fault: .claimsStalled,
+                    "look for the reason in its log or its /health/claims, then restart it", link: .workers,
+                    fault: .claimsStalled,
                     place: "worker \(Format.list(stalls.map(\.name)))"))
         }
         let late = present.filter { !$0.isRemote }.filter {
@@ -138,7 +144,7 @@ package struct ProcessRules {
             // Without any worker, that is the fault.
             return Alarm(
                 .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy,
- command: remedy == Self.startWorker ? "gaia worker" : "", link: .init("Show the backlog", "/backlog"),
+                command: remedy == Self.startWorker ? "gaia worker" : "", link: .init("Show the backlog", "/backlog"),
                 fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
         }
     }
@@ -180,7 +186,8 @@ package struct ProcessRules {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but the feature \(feature) is off.",
-                            "remove it from features.off, then restart the processes", link: .checks, fault: .queueUnserved,
+                            "remove it from features.off, then restart the processes", link: .checks,
+                            fault: .queueUnserved,
                             place: place))
                 }
             } else if let subsystem, ledger?.isRemote(subsystem) == true {
@@ -188,14 +195,16 @@ package struct ProcessRules {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but no gaia web consumes from it.",
-                            "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place))
+                            "start gaia web; if it runs, check its log", link: .workers, fault: .webAbsent, place: place
+                        ))
                 }
             } else if let subsystem {
                 if consumed.contains(subsystem) {
                     alarms.append(
                         Alarm(
                             .bad, "\(queue.name) has no consumer, although there are workers for \(subsystem).",
-                            "check /health/broker of the workers, then restart them", link: .workers, fault: .consumerMissing,
+                            "check /health/broker of the workers, then restart them", link: .workers,
+                            fault: .consumerMissing,
                             place: place))
                 } else if ready > 0 {
                     // Without any worker, that is the fault.
@@ -211,13 +220,17 @@ package struct ProcessRules {
         }
         if !missing.isEmpty {
             let what = missing.count == 1 ? "Missing queue" : "Missing queues"
-            alarms.append(Alarm(.bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply", link: .checks))
+            alarms.append(
+                Alarm(
+                    .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
+                    link: .checks))
         }
         if let lost = queues.first(where: { $0.name == FleetBroker.unroutableQueue })?.ready, lost > 0 {
             alarms.append(
                 Alarm(
                     .warning, "gaia.unroutable has \(Format.count(lost)) jobs of subsystems without a queue.",
-                    "a dispatcher handles them if its user can read the queue", command: "see gaia dead list", link: .messages, size: lost))
+                    "a dispatcher handles them if its user can read the queue", command: "see gaia dead list",
+                    link: .messages, size: lost))
         }
         return alarms
     }

@@ -29,7 +29,9 @@ struct FramePageTests {
                         "[...document.querySelectorAll('nav a')].filter((link) => link.checkVisibility()).map((link) => link.text)"
                     )
                     #expect(shown.hasPrefix("Overview,Jobs,") && shown.contains("Tokens,Lessons,Services,Routes"))
-                    #expect(try await visitor.value("document.querySelectorAll('#menu a').length") == "\(shown.split(separator: ",").count)")
+                    #expect(
+                        try await visitor.value("document.querySelectorAll('#menu a').length")
+                            == "\(shown.split(separator: ",").count)")
                     try await visitor.value("$('#menu').hidePopover()")
                 }
             }
@@ -73,7 +75,8 @@ struct FramePageTests {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let client = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token)
             let paths = [
-                "/sign-in", "/jobs", "/runs", "/run?name=none", "/failures", "/backlog", "/workers", "/schedules", "/limits",
+                "/sign-in", "/jobs", "/runs", "/run?name=none", "/failures", "/backlog", "/workers", "/schedules",
+                "/limits",
                 "/locks", "/activity", "/tokens", "/lessons", "/services", "/routes", "/classes",
             ]
             for path in paths {

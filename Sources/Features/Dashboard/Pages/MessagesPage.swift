@@ -75,7 +75,8 @@ extension DashboardPages {
         question: (String) -> String, _ perform: @escaping @Sendable ([DeadLetter], AMQPSession) async throws -> String
     ) throws -> Action {
         let group = self["messages"]
-        guard DiscardedGroup.name(in: group, after: "m-") != nil, let count = try number("count", 1...2 * Self.messagesMax)
+        guard DiscardedGroup.name(in: group, after: "m-") != nil,
+            let count = try number("count", 1...2 * Self.messagesMax)
         else { throw PageError("The form names no messages. Reload the page.") }
         return Action(target: group, question: question(Self.messages(count)), destination: "/messages") {
             try await withMessages { found, broker -> String? in

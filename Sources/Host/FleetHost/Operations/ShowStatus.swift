@@ -152,7 +152,8 @@ package struct StatusView: Codable {
                         (
                             $0.name,
                             Worker.Load(
-                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: context.hides($0.name) ? [] : $0.notices,
+                                busy: $0.busy, slots: $0.slots, waiting: $0.waiting,
+                                notices: context.hides($0.name) ? [] : $0.notices,
                                 holdings: $0.holdings)
                         )
                     }), mode: $0.mode, id: $0.id, name: $0.name, host: $0.host, state: $0.state, version: $0.version,
