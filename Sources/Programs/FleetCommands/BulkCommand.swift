@@ -79,10 +79,8 @@ struct BulkCommand: AsyncParsableCommand {
                 if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
                 try BulkCommand.print(action, asJSON: json)
                 guard action.jobs == 0 else { return }
-                let advice =
-                    action.verb == .cancel && action.leftAlone["discarded"] != nil
-                    ? "discarded jobs have ended, so use gaia bulk add drop or replay" : "change the filter"
-                throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
+                let other = action.verb == .cancel ? ", or use gaia bulk add drop or replay for discarded jobs" : ""
+                throw ProcessFailure(.notFound, "there is no job to \(verb); change the filter\(other)")
             }
         }
     }
