@@ -122,14 +122,12 @@ struct HistoryPageTests {
             try await store.pool.script(
                 "insert into gaia.release (subsystem, name, at) values ('test', 'r2', now() - interval '3 minutes')")
             let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("bo", "view"))
-            try await eventually("the leader has added up the history") {
-                try await viewer.get("/type?name=\(Self.type)").text.contains("r2: no comparison yet")
-            }
+            #expect(try await viewer.get("/type?name=\(Self.type)").text.contains("r2</bdi>: no comparison yet"))
             try await store.addHistory([(Self.type, .zero, successes(10, taking: .milliseconds(400)))])
             for period in HistoryPeriod.allCases {
                 try await eventually("the verdict under \(period.rawValue)") {
                     try await viewer.get("/type?name=\(Self.type)&period=\(period.rawValue)").text
-                        .contains("Since release r2: 4.0 times as long")
+                        .contains("Since release <bdi>r2</bdi>: 4.0 times as long")
                 }
             }
         }
