@@ -174,8 +174,8 @@ extension RunJob {
 }
 
 extension FleetStore {
-    /// The search for the newest runs reads at most a million jobs for one page.
-    private static let (runJobsPerStep, runStepsMax) = (1_000, 1_000)
+    /// The search for the newest runs takes no further step for a page after this time. Runs that last long make it read many jobs.
+    private static let (runJobsPerStep, runSearchTime) = (1_000, Duration.milliseconds(120))
 
     /// A page of the runs that have jobs in the ledger.
     ///
@@ -197,8 +197,8 @@ extension FleetStore {
             }
             next = nil
         }
-        for _ in 0..<Self.runStepsMax {
-            guard let text = next, found.count <= limit else { break }
+        let end = ContinuousClock.now + Self.runSearchTime
+        while let text = next, found.count <= limit {
             let place = try IndexCursor(text)
             let values: [PostgresValue] = [
                 .text(prefix), .int64(place.microseconds ?? IndexCursor.microsecondsMax), .text(place.name),
@@ -211,6 +211,7 @@ extension FleetStore {
                 if try row.get("matches", as: Bool.self) { found.append((name, cursor)) }
                 if try row.get("has_more", as: Bool.self) { next = cursor }
             }
+            if ContinuousClock.now >= end { break }
         }
         return RunList(
             runs: try await summaries(of: found.prefix(limit).map(\.name), countedMax: RunList.countedMax),
