@@ -248,10 +248,13 @@ struct PrometheusTests {
                     // No subsystem has both a worker of its own and a backlog.
                     let subsystems =
                         try await prometheus("label/subsystem/values")["data"]?.array?.compactMap(\.string) ?? []
+                    // On a busy machine, the range of a rate can lack two samples for a while.
                     for query in try Self.queries() {
-                        var series = 0
-                        for text in Set(subsystems.map(query.filled)) { series += try await result(text).count }
-                        #expect(series > 0, "\(query.place): \(query.expression)")
+                        try await eventually("an answer to \(query.place): \(query.expression)") { () -> Bool in
+                            var series = 0
+                            for text in Set(subsystems.map(query.filled)) { series += try await result(text).count }
+                            return series > 0
+                        }
                     }
 
                     func values(_ query: Query) async throws -> [String] {
