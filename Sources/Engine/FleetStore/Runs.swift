@@ -174,7 +174,7 @@ extension RunJob {
 }
 
 extension FleetStore {
-    /// The search for the newest runs takes no further step for a page after this time. Runs that last long make it read many jobs.
+    /// The search for the newest runs reads jobs in batches, and stops at a time limit. Long runs can need many batches.
     private static let (runJobsPerStep, runSearchTime) = (1_000, Duration.milliseconds(120))
 
     /// A page of the runs that have jobs in the ledger.

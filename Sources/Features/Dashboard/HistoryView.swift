@@ -263,7 +263,7 @@ struct HistoryView {
         return comparison("Since release \(release.name, max: 100)", since, "before it", earlier)
     }
 
-    /// Leaves out the column in which a release came: it has attempts of both.
+    /// Skips the column that contains the release: it mixes attempts from before and after.
     private func runs(around time: PostgresTimestamp) -> (earlier: LatencyCounts, since: LatencyCounts) {
         let next = history.points.firstIndex { $0.start > time } ?? history.points.count
         let earlier = (history.previous + history.points[..<max(0, next - 1)]).suffix(period.steps)

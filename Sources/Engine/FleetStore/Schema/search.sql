@@ -175,7 +175,7 @@ begin
     counted := 0;
     loop
         if filter ->> 'run' <> '' then
-            -- Skips the time in which the run has no jobs.
+            -- Skips periods without jobs of the run.
             execute format(
                 'select created_at from gaia.job where run = (select $1) and created_at %s $2 order by created_at %s limit 1',
                 case when is_ascending then '>=' else '<=' end, direction)
