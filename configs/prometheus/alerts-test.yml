@@ -957,6 +957,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Events of learners wait for more than 10 s, so teachers are told late"
+              summary: "Learner events wait more than 10 s in the queue, which delays alerts to teachers"
               description: "The 95th percentile is 29s."
               runbook_url: "https://example.org/docs/monitoring.md#gaiausabilitylate"

@@ -480,6 +480,6 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Events of learners wait for more than 10 s, so teachers are told late"
+          summary: "Learner events wait more than 10 s in the queue, which delays alerts to teachers"
           description: "The 95th percentile is {{ $value | humanizeDuration }}."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/monitoring.md#gaiausabilitylate'

@@ -174,14 +174,16 @@ extension RunJob {
 }
 
 extension FleetStore {
-    /// The search for the newest runs reads jobs in batches, and stops at a time limit. Long runs can need many batches.
-    private static let (runJobsPerStep, runSearchTime) = (1_000, Duration.milliseconds(120))
+    private static let runJobsPerStep = 1_000
 
     /// A page of the runs that have jobs in the ledger.
     ///
+    /// The search for the newest runs reads jobs in batches, and stops after about `time`. Long runs can need many batches.
+    ///
     /// - Throws: ``InvalidCursor``.
     package func runs(
-        prefix: String = "", order: RunList.Order = .newest, after cursor: String? = nil, atMost limit: Int = 50
+        prefix: String = "", order: RunList.Order = .newest, after cursor: String? = nil, atMost limit: Int = 50,
+        within time: Duration = .milliseconds(120)
     ) async throws -> RunList {
         if prefix.utf8.contains(0) { return RunList() }
         let limit = min(max(limit, 1), RunList.runsMax)
@@ -197,7 +199,7 @@ extension FleetStore {
             }
             next = nil
         }
-        let end = ContinuousClock.now + Self.runSearchTime
+        let end = ContinuousClock.now + time
         while let text = next, found.count <= limit {
             let place = try IndexCursor(text)
             let values: [PostgresValue] = [

@@ -296,15 +296,15 @@ extension FleetStore {
     }
 
     /// The latest runs of each of these schedules, newest first.
-    package func latestRuns(ofSchedules names: [String]) async throws -> [String: [ScheduledRun]] {
-        var runs: [String: [ScheduledRun]] = [:]
+    package func latestRuns(ofSchedules names: [String]) async throws -> [ExactText: [ScheduledRun]] {
+        var runs: [ExactText: [ScheduledRun]] = [:]
         for row in try await pool.execute(SQL.cronResults, [.textArray(names)]) {
             let run = try ScheduledRun(
                 run: row.get("run"), at: row.get("at", as: PostgresTimestamp.self).iso8601,
                 state: Self.word(row.get("state")),
                 job: row.get("job", as: String?.self).map(Self.identity(ofScheduled:)), code: row.get("code"),
                 hasJobs: row.get("has_jobs"))
-            runs[try row.get("name", as: String.self), default: []].append(run)
+            runs[ExactText(try row.get("name", as: String.self)), default: []].append(run)
         }
         return runs
     }

@@ -380,6 +380,9 @@ struct RunTests {
                 return names
             }
             #expect(try await names(.newest) == ["n/6", "n/5", "n/4", "n/3", "n/2", "r"])
+            let hurried = try await ledger.store.runs(within: .zero)
+            #expect(hurried.runs.isEmpty && hurried.next != nil)
+            #expect(try await ledger.store.runs(after: hurried.next, within: .seconds(600)).runs.count == 6)
             #expect(try await names(.name, prefix: "n/") == ["n/2", "n/3", "n/4", "n/5", "n/6"])
             #expect(try await names(.newest, prefix: "r") == ["r"])
             #expect(try await ledger.summary().state == .succeeded)

@@ -204,7 +204,7 @@ struct TickTests {
             func judged() async throws -> [ScheduledRun] {
                 try await bench.ledger.pool.script("update gaia.cron_result set check_at = now()")
                 try await bench.store.judgeScheduledRuns(term: bench.term)
-                return try await bench.store.latestRuns(ofSchedules: ["n"])["n"] ?? []
+                return try await bench.store.latestRuns(ofSchedules: ["n"])[ExactText("n")] ?? []
             }
             let first = try await bench.run("a")
             #expect(try await judged().map(\.state) == [.running])

@@ -63,6 +63,7 @@ struct PageBench: Benchmark {
         try await store.pool.script("truncate gaia.history_entry")
         let group = try await store.discardedGroups()[0].name
         let job = try await store.discardedJobs(.group(group), atMost: 1)[0].identity
+        let bulk = try await store.addBulkAction(.replay, on: JobFilter(subject: "customer-42"), by: "bench")
         let searches = [
             "key=abc", "state=discarded", "state=running", "key=a&subject=nobody", "subject=customer-",
             "subject=customer-42", "subject=customer-42&exact=true", "subject=customer-4&state=discarded", "run=run-0",
@@ -76,7 +77,7 @@ struct PageBench: Benchmark {
             "/job?id=\(job)", "/job?id=gaia/c4ca4238a0b923820dcc509a6f75849b", "/runs", "/run?name=run-0", "/failures",
             "/failures?type=gaia.noop.v1", "/failure?group=\(group)", "/messages", "/problems", "/backlog", "/workers",
             "/types", "/enqueue?type=api.request.v1", "/schedules", "/limits", "/locks", "/activity", "/services",
-            "/routes", "/tokens", "/lessons",
+            "/routes", "/tokens", "/lessons", "/bulk?id=\(bulk)",
         ]
         let lists: [String] = searches.map { "/jobs?\($0)" }
         return [["/", "/jobs"], lists, histories, others].flatMap { $0 }

@@ -19,7 +19,7 @@ extension DashboardPages {
             ["Schedule", "Latest runs", "When", "Job", "#Last", "#Next", ""], shown, empty: "There are no schedules.",
             bytesMax: .max
         ) { schedule in
-            let (name, latest) = (schedule.name, runs[schedule.name] ?? [])
+            let (name, latest) = (schedule.name, runs[ExactText(schedule.name)] ?? [])
             let tally = ScheduleView(schedule, runs: latest, in: operations).tally
             return [
                 "<a href='\(address("/schedules", ["name": name]))'><b>\(name, max: 200)</b></a>\(Self.failing(schedule))",
@@ -54,7 +54,7 @@ extension DashboardPages {
                 "\(tick.reason.explanation(job: tick.job), max: 300)",
             ]
         }
-        let latest = try await store.latestRuns(ofSchedules: [name])[name] ?? []
+        let latest = try await store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
         let view = ScheduleView(schedule, runs: latest, in: operations)
         let runs: HTML = "<a class='button' href='\(Self.runsAddress(name))'>Show runs</a>"
         let personal = settings.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []

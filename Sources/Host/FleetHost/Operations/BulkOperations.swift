@@ -82,16 +82,16 @@ package struct BulkView: Codable, Sendable {
             "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone. "
                 + "A retrying job runs again by itself, an indeterminate one must be resolved, and a cancelled one stays cancelled."
         case .cancel:
-            "Waiting jobs never run, and running jobs are told to stop. Jobs that wait for their success are cancelled too. "
+            "Waiting jobs will not run, and workers stop the running ones. Jobs that depend on them are cancelled too. "
                 + "You cannot replay a cancelled job. Jobs that arrive later are left alone."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
-                + "and jobs that wait for their success are cancelled."
+                + "and jobs that depend on them are cancelled."
         }
     }
 
     package var progress: String {
-        let done = [.replay: "replayed", .cancel: "cancelled or told to stop", .drop: "dropped"][verb] ?? ""
+        let done = [.replay: "replayed", .cancel: "cancelled or stopping", .drop: "dropped"][verb] ?? ""
         return "\(Format.count(changed)) of \(Format.jobs(jobs)) \(done)."
             + (skipped == 0 ? "" : " \(Format.count(skipped)) had changed since the count.")
             + (failures == 0 ? "" : " \(Format.count(failures)) failed again.")

@@ -118,7 +118,7 @@ package struct ListSchedules: FleetOperation {
         }
         let records = try await context.store.schedules(after: after, atMost: limit)
         let runs = try await context.store.latestRuns(ofSchedules: records.map(\.name))
-        return Answer(schedules: records.map { ScheduleView($0, runs: runs[$0.name] ?? [], in: context) })
+        return Answer(schedules: records.map { ScheduleView($0, runs: runs[ExactText($0.name)] ?? [], in: context) })
     }
 }
 
@@ -149,7 +149,7 @@ package struct ShowSchedule: FleetOperation, NamesSchedule {
 
     package func run(in context: OperationContext) async throws -> ScheduleView {
         let record = try await record(in: context)
-        let runs = try await context.store.latestRuns(ofSchedules: [name])[name] ?? []
+        let runs = try await context.store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
         var view = ScheduleView(record, runs: runs, in: context)
         view.skippedTicks = try await context.store.skippedTicks(of: name).map {
             ScheduleView.Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description)

@@ -183,8 +183,17 @@ function press(event) {
 
 // Events
 
+// A browser remembers that an import of an address has failed, so each try adds another fragment.
+async function importUntilLoaded(address) {
+  for (let tries = 0; ; tries++) {
+    const module = await import(`${address}#${tries}`).catch(console.warn);
+    if (module) return module;
+    await new Promise((resolve) => setTimeout(resolve, 1000 * PING_SECONDS));
+  }
+}
+
 // The browser sends the cookie with it.
-const connectEvents = async (onState) => (await import(eventModule)).connect({onState});
+const connectEvents = async (onState) => (await importUntilLoaded(eventModule)).connect({onState});
 
 // Start
 
@@ -234,6 +243,6 @@ if (connection) {
   document.addEventListener("visibilitychange", refreshIfVisible);
   // A part of a page can have a script too. It needs `data-keep`, so that a refresh leaves it alone.
   for (const part of main.querySelectorAll("[data-script]")) {
-    import(part.dataset.script).then(({start}) => start(part, {$, element, connectEvents, isSelecting, showAges})).catch(console.warn);
+    importUntilLoaded(part.dataset.script).then(({start}) => start(part, {$, element, connectEvents, isSelecting, showAges}));
   }
 }
