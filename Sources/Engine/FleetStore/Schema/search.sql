@@ -64,8 +64,8 @@ language plpgsql stable set enable_seqscan = off set enable_bitmapscan = off set
 declare
     few_jobs constant integer := 5000;
     few_subjects constant integer := 64;
-    step_max constant integer := 4000;
-    step integer := 1000;
+    -- The time is checked between steps. A step is small, because each of its jobs can need a read from the disk.
+    step integer := 500;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
 
     access constant jsonb := filter -> 'access';
@@ -204,7 +204,6 @@ begin
         at_time := case when one.size >= step then one.created_at end;
         at_hash := one.hash;
         exit when at_time is null or counted >= enough or clock_timestamp() >= stop_at;
-        step := least(step * 2, step_max);
     end loop;
 
     return query
