@@ -237,7 +237,7 @@ struct HistoryView {
                 .note,
                 """
                 <b>Since release \(release.name, max: 100): no comparison yet.</b> It needs \(DurationChange.countMin) \
-                attempts since the release. The interval in which both versions ran does not count.
+                attempts after the release. Attempts just after it are not counted.
                 """)
         }
         guard known.isEmpty else { return "\(for: known, { $0 })\(tooEarly)" }

@@ -82,11 +82,11 @@ package struct BulkView: Codable, Sendable {
             "Only discarded jobs run again, in waves of 1, 5, 25 and so on. Jobs that fail after this count are left alone. "
                 + "A retrying job runs again by itself, an indeterminate one must be resolved, and a cancelled one stays cancelled."
         case .cancel:
-            "Waiting jobs will not run, and workers stop the running ones. Jobs that depend on them are cancelled too. "
+            "Waiting jobs will not run, and workers stop the running ones. Jobs that need them to succeed are cancelled too. "
                 + "You cannot replay a cancelled job. Jobs that arrive later are left alone."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
-                + "and jobs that depend on them are cancelled."
+                + "and jobs that need them to succeed are cancelled."
         }
     }
 
