@@ -59,13 +59,16 @@ package final class AttemptSteps: Sendable {
     /// - Parameters:
     ///   - outcome: how the handler has ended.
     ///   - timeout: the time limit of the job's type.
-    package func end(_ outcome: Outcome, after interruption: Interruption?, timeout: Duration) -> Outcome {
+    ///   - isFinished: whether to assume that no at-most-once step is unfinished.
+    package func end(_ outcome: Outcome, after interruption: Interruption?, timeout: Duration, isFinished: Bool = false)
+        -> Outcome
+    {
         let (suspension, started, waiters) = state.withLock { state in
             state.isClosed = true
             return (state.outcome, state.started.min { $0.key < $1.key }?.value, exchange(&state.waiters, with: [:]))
         }
         for waiter in waiters.values { waiter.release.finish() }
-        let unfinished = started.map { StepError.indeterminate(step: $0.name, reason: $0.reason) }
+        let unfinished = isFinished ? nil : started.map { StepError.indeterminate(step: $0.name, reason: $0.reason) }
         return outcome.after(interruption, timeout: timeout, suspension: suspension, unfinished: unfinished)
     }
 

@@ -7,17 +7,26 @@ package struct Completion: Sendable {
     package let owner: WorkerEpoch
     package let token: Int64
     package let attempt: Int
-    package let settlement: Settlement
+    package private(set) var settlement: Settlement
+    /// What to write instead if the ledger has no unfinished at-most-once step. A worker cannot know that: a write that it has given
+    /// up on can still be committed.
+    package private(set) var ifStepsFinished: Settlement?
     /// For its error, if the batch has the completions of several workers.
     package var workerName: String?
 
-    package init(identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement) {
+    package init(
+        identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement,
+        ifStepsFinished: Settlement? = nil
+    ) {
         self.identity = identity
         self.owner = owner
         self.token = token
         self.attempt = attempt
         self.settlement = settlement
+        self.ifStepsFinished = ifStepsFinished
     }
+
+    fileprivate mutating func assumeStepsFinished() { settlement = ifStepsFinished.take() ?? settlement }
 }
 
 /// The result of a completion.
@@ -53,6 +62,19 @@ package struct Waiter: Sendable, Hashable {
 }
 
 extension FleetStore {
+    /// Like ``complete(_:worker:then:)``, for attempts with steps. Afterwards each completion has the settlement that was written.
+    package func complete(
+        deciding completions: inout [Completion], worker: String,
+        then statements: [(PostgresStatement, [PostgresValue])] = []
+    ) async throws -> [CompletionAnswer] {
+        var answers = try await complete(completions, worker: worker, then: statements)
+        let open = completions.indices.filter { completions[$0].ifStepsFinished != nil && answers[$0] == .fenced }
+        for index in open { completions[index].assumeStepsFinished() }
+        let second = try await complete(open.map { completions[$0] }, worker: worker, then: statements)
+        for (index, answer) in zip(open, second) { answers[index] = answer }
+        return answers
+    }
+
     /// Completes a batch in one round trip. A second one reads the completions back that matched no row, if there are any.
     ///
     /// - Parameter statements: they run in the same transaction.
@@ -210,7 +232,7 @@ extension FleetStore {
             subsystems, keys, .int64Array(completions.map { $0.token }),
             .textArray(completions.map { $0.settlement.state.rawValue }), .textArray(outputs), .textArray(errors),
             .int64Array(delays), .boolArray(spends), .int64Array(completions.map { $0.owner.worker }),
-            .int32Array(completions.map { $0.owner.epoch }),
+            .int32Array(completions.map { $0.owner.epoch }), .boolArray(completions.map { $0.ifStepsFinished != nil }),
         ]
     }
 }

@@ -200,12 +200,16 @@ extension Worker {
         // Before the outcomes, so that whoever sees the end of a job can read its whole log.
         let logging = settledRuns.lazy.map(\.run).filter(\.hasNewLines)
         if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
-        let answers = try await batchStore.complete(settledRuns.map(\.completion), worker: configuration.name)
+        var completions = settledRuns.map(\.completion)
+        let answers = try await batchStore.complete(deciding: &completions, worker: configuration.name)
+        let written = zip(settledRuns, completions).map {
+            $0.ifStepsFinished == nil ? $0 : SettledRun(run: $0.run, ended: $0.ended, settlement: $1.settlement)
+        }
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
         // All jobs of a batch have the same time of completion.
         var moment: (time: PostgresTimestamp, text: String)?
-        return zip(settledRuns, answers).map { settled, answer in
+        return zip(written, answers).map { settled, answer in
             let run = settled.run
             guard case .settled(let finishedAt, let attempt, let waiters) = answer else {
                 counters.count { $0.fenced += 1 }

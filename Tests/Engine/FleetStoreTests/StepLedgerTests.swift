@@ -268,6 +268,25 @@ struct StepLedgerTests {
         }
     }
 
+    @Test(
+        "An attempt that outlives a restore can have lost a step too, however it ends",
+        arguments: [
+            Settlement.suspend, .snooze(delay: .zero), .handBack,
+            .retry(JobFailure(.transient, code: "busy", message: ""), delay: .zero, spendsAttempt: true),
+        ])
+    func lostStepOfSurvivor(end: Settlement) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.checkTimeline()
+            let survivor = try await Attempt("k", in: ledger)
+            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.store.checkTimeline()
+            try await survivor.end(end)
+            try await ledger.passTime(of: "k", hours: 1)
+            #expect(try await Attempt("k", in: ledger).write("charge", .start) == .stale)
+            #expect(try await ledger.record("k").errors.contains("'charge' may have run before"))
+        }
+    }
+
     @Test("Waits and steps that have begun cannot add results without end")
     func openStepsAreBounded() async throws {
         try await Ledger.with { ledger in

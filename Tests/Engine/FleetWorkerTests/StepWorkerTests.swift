@@ -152,6 +152,30 @@ struct StepWorkerTests {
         }
     }
 
+    @Test(
+        "The ledger decides whether an at-most-once step has a result, also if the worker has not heard of it",
+        arguments: [("record", 1), ("forget", 2)])
+    func unheardWrite(verb: String, charges: Int) async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
+            let (bank, pool) = (Bank(), fleet.store.pool)
+            let charging = Work.definition(Recorder()) { _, context in
+                try await context.step("charge", isRepeatable: false) {
+                    _ = try await bank.charge(Order())
+                    if context.attempt > 1 { return "paid" }
+                    // As if the worker had given up waiting for this write.
+                    try await pool.script(
+                        #"select gaia.write_step('test', 'k', \#(context.token), '\#(verb)', 'charge', '"paid"', 0, false)"#
+                    )
+                    throw CancellationError()
+                }
+            }
+            try await fleet.addWorker([charging])
+            try await fleet.enqueue(Work(), key: "k")
+            let reply = try await fleet.mailbox.reply("k")
+            #expect((reply.outcome, reply.attempt, bank.charges.value) == ("succeeded", 2, charges))
+        }
+    }
+
     @Test("A result is recorded although the job's row was locked for longer than a statement waits")
     func lockedRow() async throws {
         let (recorder, isLocked, bank) = (Recorder(), Gate(), Bank())

@@ -45,6 +45,31 @@ extension PullFleet {
 
 @Suite("Steps of pull workers", .timeLimit(.minutes(30)))
 struct PullStepTests {
+    @Test("A result that is committed while its attempt ends keeps the job from becoming indeterminate")
+    func lateRecord() async throws {
+        try await PullFleet.use { pull in
+            let (worker, job) = try await pull.working()
+            try await worker.step("start", "charge", job)
+            let isRecorded = Gate()
+            async let state: String = {
+                try await isRecorded.pass()
+                return try await worker.end("release", job)
+            }()
+            try await pull.store.pool.withTransaction { late in
+                try await late.script("select gaia.record_step('demo/k', token, 'charge') from gaia.job")
+                isRecorded.open()
+                let waits = PostgresStatement(
+                    name: "test-completion-waits",
+                    sql: """
+                        select 1 from pg_stat_activity
+                        where datname = current_database() and wait_event_type = 'Lock' and query like '%with outcome%'
+                        """)
+                try await eventually("the completion to wait") { try await !pull.store.pool.execute(waits).isEmpty }
+            }
+            #expect(try await state == "queued")
+        }
+    }
+
     @Test("The example charges once, waits for its signal, sleeps, and returns the output of its child")
     func example() async throws {
         try await PullFleet.use { pull in

@@ -128,7 +128,7 @@ extension FleetStore {
             [
                 repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'succeeded'::text"),
                 repeated("'null'::text"), nothing, repeated("null::int8"), repeated("true"),
-                repeated("\(id)::int8"), repeated("\(epoch)::int4"),
+                repeated("\(id)::int8"), repeated("\(epoch)::int4"), repeated("false"),
             ])
         return FloorStatements(claim: claim, complete: complete)
     }

@@ -4,11 +4,12 @@
 -- Completes attempts, each only if its worker, epoch and token still own the job. A job without a row in the answer was fenced: its outcome is
 -- ignored. The same statement schedules retries, and tells the leader about the jobs that wait for these.
 -- One array per column: $1 subsystem, $2 key, $3 token, $4 state, $5 output, $6 error, $7 delay in ms, $8 spends attempt,
--- $9 worker, $10 epoch
+-- $9 worker, $10 epoch, $11 only if an at-most-once step is unfinished
 with outcome as (
     select * from unnest(
-        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $8::bool[], $9::int8[], $10::int4[]
-    ) as o (subsystem, key, token, state, output, error, delay_ms, spends, worker, epoch)
+        $1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int8[], $8::bool[], $9::int8[], $10::int4[],
+        $11::bool[]
+    ) as o (subsystem, key, token, state, output, error, delay_ms, spends, worker, epoch, needs_started)
     order by subsystem, key
 ), settled as (
     update gaia.job j
@@ -21,7 +22,7 @@ with outcome as (
         finished_at = case when o.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then now() end
     from outcome o
     where j.subsystem = o.subsystem and j.key = o.key and j.token = o.token and j.state = 'running'
-      and j.worker = o.worker and j.epoch = o.epoch
+      and j.worker = o.worker and j.epoch = o.epoch and (not o.needs_started or j.steps_started > 0)
     returning j.subsystem, j.key, j.state, j.attempt, j.not_before, j.finished_at
 ), again as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)

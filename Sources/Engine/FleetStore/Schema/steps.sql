@@ -236,7 +236,7 @@ begin
     return new;
 end $$;
 create or replace trigger job_doubted before update of state on gaia.job
-for each row when (old.state = 'running' and (new.token <> old.token or new.state in ('queued', 'indeterminate')))
+for each row when (old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded')))
 execute function gaia.doubt_steps();
 
 -- Enqueues the child of a call, unless it exists. Returns its name, or why it is refused. `child` is a job document. Its key is optional.

@@ -26,15 +26,18 @@ package final class SettledRun: Sendable {
     package let run: Run
     package let ended: ContinuousClock.Instant
     package let settlement: Settlement
+    /// See `Completion.ifStepsFinished`.
+    let ifStepsFinished: Settlement?
 
-    init(run: Run, ended: ContinuousClock.Instant, settlement: Settlement) {
+    init(run: Run, ended: ContinuousClock.Instant, settlement: Settlement, ifStepsFinished: Settlement? = nil) {
+        self.ifStepsFinished = ifStepsFinished
         (self.run, self.ended, self.settlement) = (run, ended, settlement)
     }
 
     package var completion: Completion {
         Completion(
             identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: run.ownership.attempt,
-            settlement: settlement)
+            settlement: settlement, ifStepsFinished: ifStepsFinished)
     }
 }
 
@@ -63,12 +66,17 @@ extension WorkerCore {
         let policy = arrival.definition.retry.applied(to: arrival.job, ageMax: settings.retryAgeMax)
         let outcome = outcome ?? Outcome(error: CancellationError(), of: arrival.run)
         let timeout = arrival.definition.timeout
-        let settlement = Settlement(
-            run.handler.steps.withLock(\.self)?.end(outcome, after: entry.interruption, timeout: timeout)
-                ?? outcome.after(entry.interruption, timeout: timeout),
-            attempt: run.ownership.attempt, attemptsMax: run.ownership.attemptsMax, age: run.ownership.age,
-            policy: policy, using: &random)
-        settledRuns.add(SettledRun(run: run, ended: now, settlement: settlement))
+        let steps = run.handler.steps.withLock(\.self)
+        func decide(isFinished: Bool) -> Settlement {
+            Settlement(
+                steps?.end(outcome, after: entry.interruption, timeout: timeout, isFinished: isFinished)
+                    ?? outcome.after(entry.interruption, timeout: timeout),
+                attempt: run.ownership.attempt, attemptsMax: run.ownership.attemptsMax, age: run.ownership.age,
+                policy: policy, using: &random)
+        }
+        let settlement = decide(isFinished: false)
+        let otherwise = steps != nil && settlement.state == .indeterminate ? decide(isFinished: true) : nil
+        settledRuns.add(SettledRun(run: run, ended: now, settlement: settlement, ifStepsFinished: otherwise))
         // This epoch has ended or is about to. Another worker can run the job as soon as it gets the message.
         if case .handBack = settlement, run.owner != lease.owner, let tag = running.takeTag(of: run.identity) {
             actions.append(.requeue([tag]))

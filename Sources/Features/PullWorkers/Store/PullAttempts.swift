@@ -52,16 +52,18 @@ package struct PulledAttempt: Sendable {
         let reason = if case .failed(let failure) = outcome { failure.message } else { "its attempt has ended" }
         // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
         let mustWait = if case .succeeded = outcome { isWaiting } else { false }
-        outcome = outcome.after(
-            interruption, timeout: .zero, suspension: mustWait ? .suspended : nil,
-            unfinished: startedStep.map { .indeterminate(step: $0, reason: reason) })
         var random = SystemRandomNumberGenerator()
-        let settlement = Settlement(
-            outcome, attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
-            policy: RetryPolicy().applied(to: job, ageMax: retryAgeMax), using: &random)
+        func decide(unfinished: StepError?) -> Settlement {
+            Settlement(
+                outcome.after(
+                    interruption, timeout: .zero, suspension: mustWait ? .suspended : nil, unfinished: unfinished),
+                attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
+                policy: RetryPolicy().applied(to: job, ageMax: retryAgeMax), using: &random)
+        }
         var completion = Completion(
             identity: job.identity, owner: owner, token: ownership.token, attempt: ownership.attempt,
-            settlement: settlement)
+            settlement: decide(unfinished: startedStep.map { .indeterminate(step: $0, reason: reason) }),
+            ifStepsFinished: startedStep == nil ? nil : decide(unfinished: nil))
         completion.workerName = worker
         return completion
     }
@@ -236,12 +238,13 @@ extension FleetStore {
         let releasing = owned.isEmpty ? [] : [Self.releasingEndedHolds(of: reports.map(\.caller.owner.worker))]
         var store = self
         store.isImpatient = isShared
+        var completions = owned.map(\.completion)
         let answers = try await store.complete(
-            owned.map(\.completion), worker: "", then: (noted.isEmpty ? [] : [(SQL.pullReceipts, values)]) + releasing)
-        for (one, answer) in zip(owned, answers) {
+            deciding: &completions, worker: "", then: (noted.isEmpty ? [] : [(SQL.pullReceipts, values)]) + releasing)
+        for (one, (completion, answer)) in zip(owned, zip(completions, answers)) {
             guard case .settled(let finishedAt, _, let waiters) = answer else { continue }
             receipts[one.report]?[one.outcome] = .written(
-                one.attempt, one.completion.settlement, finishedAt: finishedAt, waiters: waiters)
+                one.attempt, completion.settlement, finishedAt: finishedAt, waiters: waiters)
         }
         return receipts
     }
