@@ -13,7 +13,7 @@ struct Member: Equatable {
     var detector = Detector()
     private var name, lesson, item, reason: String?
     private var score: Double
-    private let threshold: Double
+    private let threshold, alertThreshold: Double
     private let workingSince: Milliseconds?
     /// The last assessment, if it raises, strengthens or ends an alert.
     private var decision: Detector.Assessment?
@@ -27,22 +27,25 @@ struct Member: Equatable {
         (detector.state, detector.since) = try (LearnerState(rawValue: row.get(6)) ?? .working, time(7))
         (score, reason) = try (row.get(8), row.get(9))
         (detector.hasAlert, detector.endedAt, detector.clearedAt) = try (row.get(10), time(11), time(12))
-        threshold = try row.get(13)
+        (threshold, alertThreshold) = try (row.get(13), row.get(15))
         workingSince = try row.get(14, as: PostgresTimestamp?.self)?.milliseconds
     }
 
-    mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?) {
+    mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double?) {
         if event.at.milliseconds >= detector.history.activeAt {
             (name, item) = (event.name ?? name, event.item ?? (event.lesson == lesson ? item : nil))
             lesson = event.lesson
         }
         name = name ?? event.name
-        detector.history.add(event, cohort: cohort)
+        detector.history.add(event, cohort: cohort, difficulty: difficulty)
     }
 
     mutating func assess(at now: Milliseconds) {
-        let assessment = detector.assess(at: now, threshold: threshold, workingSince: workingSince)
-        if assessment.change != nil || detector.hasAlert && assessment.score > score { decision = assessment }
+        let assessment = detector.assess(
+            at: now, threshold: threshold, alertThreshold: alertThreshold, workingSince: workingSince)
+        if assessment.change != nil || detector.hasAlert && assessment.score > score && !assessment.signals.isEmpty {
+            decision = assessment
+        }
         (score, reason) = (assessment.score, assessment.signals.first?.text)
     }
 
@@ -66,7 +69,9 @@ struct Member: Equatable {
             .boolArray(members.map(\.detector.hasAlert)), times(\.endedAt),
             .boolArray(members.map(\.strugglesWithItem)),
         ]
-        var statements = [(SQL.membersSave, columns)] + members.compactMap(\.alertStatement)
+        // The highest scores get what is left of a budget.
+        let decided = members.filter { $0.decision != nil }.sorted { $0.score > $1.score }
+        var statements = [(SQL.membersSave, columns)] + decided.compactMap(\.alertStatement)
         let classes = members.filter { $0.decision?.change != nil }.map(\.id.classID)
         if !classes.isEmpty { statements.append((SQL.alertsOpen, [.textArray(classes)])) }
         try await session.pipeline(statements)

@@ -56,7 +56,9 @@ extension UsabilityStore {
             guard let events = byMember[member.id] else { return nil }
             var member = member
             let before = member.detector.history.activeAt
-            for (event, cohort) in events { member.add(event, cohort: cohort) }
+            for (event, cohort, difficulty) in events.sorted(by: { $0.event.at < $1.event.at }) {
+                member.add(event, cohort: cohort, difficulty: difficulty)
+            }
             let latest = member.detector.history.activeAt
             if latest > before, now - latest > Self.delayMax { member.detector.history.noteSlowSystem(at: now) }
             member.assess(at: now)
@@ -84,7 +86,7 @@ extension UsabilityStore {
 
     /// - Returns: the events that were not stored before.
     private func store(_ events: [LearnerEvent], app: String, on session: PostgresSession) async throws
-        -> [(event: LearnerEvent, cohort: AnswerTimes?)]
+        -> [(event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double?)]
     {
         func texts(_ text: (LearnerEvent) -> String?) -> PostgresValue { .textArray(events.map(text)) }
         func numbers(_ number: (LearnerEvent) -> Int?) -> PostgresValue {
@@ -96,7 +98,7 @@ extension UsabilityStore {
                 texts(\.learner), .timestampArray(events.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) }),
                 texts(\.id), texts(\.classID), texts(\.lesson), texts(\.item), texts(\.kind.rawValue), texts(\.answer),
                 texts(\.target), texts(\.session), numbers(\.durationMs), numbers(\.waitMs), .text(app),
-                .int32(Int32(LearnerHistory.slowWaitMs)),
+                .int32(Int32(LearnerHistory.slowWaitMs)), texts(\.skill),
             ])
         var stored: [EventKey: PostgresRow] = [:]
         for row in rows {
@@ -107,7 +109,8 @@ extension UsabilityStore {
         return try events.compactMap { event in
             let key = EventKey(learner: event.learner, at: event.at.milliseconds, id: ExactText(event.id))
             guard let row = stored.removeValue(forKey: key) else { return nil }
-            return (event, try row.get(3, as: Double?.self).map { AnswerTimes(median: $0, deviation: try row.get(4)) })
+            let cohort = try row.get(3, as: Double?.self).map { AnswerTimes(median: $0, deviation: try row.get(4)) }
+            return (event, cohort, try row.get(5, as: Double?.self))
         }
     }
 

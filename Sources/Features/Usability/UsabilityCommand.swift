@@ -36,15 +36,21 @@ struct UsabilityCommand: AsyncParsableCommand {
         @Option(help: "What pages call the class.", transform: nameOrNothing)
         var title: String?
         @Option(
-            help: ArgumentHelp("The score that raises an alert, from 0.5 to 0.95; at first 0.7.", valueName: "score"))
+            help: ArgumentHelp(
+                "The lowest score that raises an alert, from 0.5 to 0.95; at first 0.7.", valueName: "score"))
         var threshold: Double?
+        @Option(
+            help: ArgumentHelp(
+                "The most alerts in an hour, apart from requests for help; at first 12.", valueName: "alerts"),
+            transform: alertBudget)
+        var budget: Double?
         @Option(help: ArgumentHelp("The most alerts that the teacher sees at once; at first 5.", valueName: "count"))
         var alerts: Int32?
         @Option(duration: "When an unacknowledged alert escalates; at first 3m.", in: .seconds(1) ... .seconds(86_400))
         var escalateAfter: Duration?
 
         func validate() throws {
-            guard (0.5...Detector.thresholdMax).contains(threshold ?? 0.5) else {
+            guard (Detector.thresholdMin...Detector.thresholdMax).contains(threshold ?? 0.5) else {
                 throw ValidationError("--threshold must be from 0.5 to \(Detector.thresholdMax)")
             }
             guard (1...1_000).contains(alerts ?? 1) else { throw ValidationError("--alerts must be from 1 to 1000") }
@@ -55,7 +61,7 @@ struct UsabilityCommand: AsyncParsableCommand {
                 try await FleetStore(pool: store.pool).recordCommand("set class", on: id) {
                     try await store.setClass(
                         id, title: title, teacher: teacher, threshold: threshold, alertsMax: alerts,
-                        escalateAfterSeconds: escalateAfter.map { Int32($0.components.seconds) })
+                        escalateAfterSeconds: escalateAfter.map { Int32($0.components.seconds) }, budget: budget)
                 }
                 Terminal.print(table(try await store.classes(id)))
             }
@@ -104,11 +110,15 @@ struct UsabilityCommand: AsyncParsableCommand {
 
 private func table(_ classes: [UsabilityStore.ClassRecord]) -> PrintableText {
     Terminal.table(
-        ["class", "title", "teacher", "present", "struggling", "threshold", "most alerts", "escalate after"],
+        [
+            "class", "title", "teacher", "present", "struggling", "threshold", "budget", "next alert from",
+            "most alerts", "escalate after",
+        ],
         classes.map { one -> [String] in
             [
                 one.id, one.title ?? "", one.teacher ?? "(none)", String(one.present), String(one.struggling),
-                String(one.threshold), String(one.alertsMax), Backoff.text(.milliseconds(one.escalateAfterMs)),
+                String(one.threshold), "\(one.budget)/h", one.alertThreshold?.description ?? "(budget used)",
+                String(one.alertsMax), Backoff.text(.milliseconds(one.escalateAfterMs)),
             ]
         })
 }
@@ -118,6 +128,13 @@ private func checked(_ check: @escaping @Sendable (String) throws -> Void) -> @S
         try check(text)
         return text
     }
+}
+
+func alertBudget(_ text: String) throws -> Double {
+    guard let budget = Double(text), (0.01...10_000).contains(budget) else {
+        throw ValidationError("it must be a number from 0.01 to 10000, such as 12 or 0.5")
+    }
+    return budget
 }
 
 private func nameOrNothing(_ text: String) throws -> String { text.isEmpty ? text : try shortName(text) }

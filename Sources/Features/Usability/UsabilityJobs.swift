@@ -20,11 +20,11 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
     package var at: Date
     package var kind: Kind
     package var classID, learner, lesson: String
-    package var item, name, session, answer, target: String?
+    package var item, name, session, answer, target, skill: String?
     package var durationMs, waitMs: Int?
 
     enum CodingKeys: String, CodingKey {
-        case id, at, kind, learner, lesson, item, name, session, answer, target
+        case id, at, kind, learner, lesson, item, name, session, answer, target, skill
         case classID = "class"
         case durationMs = "duration_ms"
         case waitMs = "wait_ms"
@@ -44,6 +44,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
             "session": Field.text("the learner's session in your app"),
             "answer": Field.text("what the learner entered, or a hash of it"),
             "target": Field.text("what the learner clicked"),
+            "skill": Field.text("what the item practises; by default, the lesson"),
             "duration_ms": .integer(description: "the learner's time for this answer", min: 0, max: durationMsMax),
             "wait_ms": .integer(description: "how long the learner waited for your app", min: 0, max: durationMsMax),
         ], required: ["id", "at", "kind", "class", "learner", "lesson"])
@@ -83,7 +84,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
         (at, kind) = try (members.decode(Date.self, forKey: .at), members.decode(Kind.self, forKey: .kind))
         (id, classID, learner, lesson) = try (text(.id), text(.classID), text(.learner), text(.lesson))
         (item, name, session) = try (optional(.item), optional(.name), optional(.session))
-        (answer, target) = try (optional(.answer), optional(.target))
+        (answer, target, skill) = try (optional(.answer), optional(.target), optional(.skill))
         (durationMs, waitMs) = try (time(.durationMs), time(.waitMs))
     }
 
@@ -92,7 +93,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
         try Field.check(learner: learner)
         try Field.check([
             "id": id, "lesson": lesson, "item": item, "name": name, "session": session, "answer": answer,
-            "target": target,
+            "target": target, "skill": skill,
         ])
     }
 }

@@ -24,11 +24,11 @@ package struct UsabilityStore: Sendable {
     /// Creates or changes a class. Nil keeps a value; an empty title or teacher removes it.
     package func setClass(
         _ id: String, title: String? = nil, teacher: String? = nil, threshold: Double? = nil, alertsMax: Int32? = nil,
-        escalateAfterSeconds: Int32? = nil
+        escalateAfterSeconds: Int32? = nil, budget: Double? = nil
     ) async throws {
         let values: [PostgresValue?] = [
             .text(id), title.map { .text($0) }, teacher.map { .text($0) }, threshold.map { .double($0) },
-            alertsMax.map { .int32($0) }, escalateAfterSeconds.map { .int32($0) },
+            alertsMax.map { .int32($0) }, escalateAfterSeconds.map { .int32($0) }, budget.map { .double($0) },
         ]
         try await pool.pipeline([(SQL.classesAdd, [.textArray([id])]), (SQL.classSet, values.map { $0 ?? .null })])
     }
@@ -40,9 +40,13 @@ package struct UsabilityStore: Sendable {
         let present, struggling: Int
         let threshold: Double
         let alertsMax, escalateAfterMs: Int
+        let budget: Double
+        /// Nil while the budget is used up.
+        let alertThreshold: Double?
 
         enum CodingKeys: String, CodingKey {
-            case id, title, teacher, present, struggling, threshold
+            case id, title, teacher, present, struggling, threshold, budget
+            case alertThreshold = "alert_threshold"
             case alertsMax = "alerts_max"
             case escalateAfterMs = "escalate_after_ms"
         }
@@ -53,7 +57,8 @@ package struct UsabilityStore: Sendable {
         try await pool.execute(SQL.classList, [id.map { .text($0) } ?? .null]).map {
             try ClassRecord(
                 id: $0.get(0), title: $0.get(1), teacher: $0.get(2), present: $0.get(3), struggling: $0.get(4),
-                threshold: $0.get(5), alertsMax: $0.get(6), escalateAfterMs: $0.get(7))
+                threshold: $0.get(5), alertsMax: $0.get(6), escalateAfterMs: $0.get(7), budget: $0.get(8),
+                alertThreshold: $0.get(9, as: Double?.self).map(Detector.rounded))
         }
     }
 

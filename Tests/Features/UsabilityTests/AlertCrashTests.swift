@@ -45,7 +45,8 @@ struct AlertCrashTests {
         ]
         try await TestFleet.use(workers: 0) { fleet in
             let school = TestSchool(store: UsabilityStore(pool: fleet.store.pool))
-            try await school.store.setClass("7b", teacher: "kim", alertsMax: 100, escalateAfterSeconds: 3_600)
+            try await school.store.setClass(
+                "7b", teacher: "kim", alertsMax: 100, escalateAfterSeconds: 3_600, budget: 100)
             func send(_ learner: String) async throws {
                 let batch = RecordParameters(app: "test", events: school.events(.error, learner, times: 5))
                 try await fleet.enqueue([Job(batch, key: learner)])

@@ -50,6 +50,64 @@ struct AlertTests {
         }
     }
 
+    @Test("The threshold follows the budget as in the replay, and requests for help are free")
+    func hourlyBudget() async throws {
+        try await TestSchool.use { school in
+            func alerted() async throws -> String {
+                try await school.rows("select learner from usability.alert order by id").joined()
+            }
+            try await school.store.setClass("7b", budget: 3.5)
+            try await school.record(school.events(.help, "h"))
+            try await school.record(zip(["a", "b", "c", "d"], 5...).flatMap { school.events(.error, $0, times: $1) })
+            #expect(try await alerted() == "hdcb")
+            var replay = BudgetReplay(perHour: 3.5, alerts: [0, 0, 0])
+            let (expected, room) = (
+                Detector.rounded(replay.threshold(at: 3_900_000)), try await school.store.classes()[0]
+            )
+            #expect(expected == 0.825 && room.alertThreshold == expected && room.struggling == 5)
+
+            try await school.record(school.events(.error, "one-bad-item", times: 9))
+            #expect(try await alerted() == "hdcb")
+            try await withThrowingDiscardingTaskGroup { group in
+                for learner in ["w", "x", "y", "z"] {
+                    var events = school.events(.hint, learner, times: 15)
+                    for index in events.indices { events[index].item = "\(index)" }
+                    group.addTask { [events] in try await school.record(events) }
+                }
+            }
+            try await school.record(school.events(.help, "i"))
+            #expect(try await alerted().count == 6)
+            // Four alerts are allowed in 69 minutes.
+            for (minutes, last) in [(61, "i"), (69, "a")] {
+                try await school.run("update usability.alert set created_at = now() - interval '\(minutes) minutes'")
+                try await school.record(school.events(.error, "a"))
+                #expect(try await alerted().hasSuffix(last))
+            }
+        }
+    }
+
+    @Test("Missed first tries raise an alert with their events, and count less if the class misses them too")
+    func firstTries() async throws {
+        try await TestSchool.use { school in
+            func work(_ learner: String, in classID: String) -> [LearnerEvent] {
+                (0..<16).reversed().map { step in
+                    var event = school.events(
+                        step % 2 == 0 ? .error : .correct, learner, ago: Int64(15 - step) * 60, in: classID)[0]
+                    (event.item, event.skill) = ("\(step / 2)", "adding")
+                    return event
+                }
+            }
+            try await school.record((1...5).flatMap { work("l\($0)", in: "8a") })
+            try await school.record(work("ada", in: "8a") + work("ben", in: "7b"))
+            let alerts = try await school.rows(
+                """
+                select learner, reasons #>> '{0,text}', jsonb_array_length(reasons #> '{0,events}') from usability.alert
+                where learner < 'l' order by score desc, learner
+                """)
+            #expect(alerts == ["ben", "ada"].map { "\($0),missed the first try on 8 of the last 8 questions,8" })
+        }
+    }
+
     @Test("An alert gets stronger reasons, and an item that was only opened does not count as hard")
     func stronger() async throws {
         try await TestSchool.use { school in

@@ -12,7 +12,7 @@ private struct Script {
     var threshold = Detector.thresholdDefault
     var workingSince: Milliseconds? = 0
     var cohort: AnswerTimes?
-    var item = "1"
+    var item: String? = "1", skill: String?
     private(set) var alerts = 0
     private(set) var signals: [Signal] = []
 
@@ -29,8 +29,17 @@ private struct Script {
                 kind, id: "e", at: Date(milliseconds: now), classID: "c", learner: "l", lesson: "l", item: item)
             (event.answer, event.target) = (content ?? "\(now)", content ?? "\(now)")
             (event.durationMs, event.waitMs) = (Int(seconds * 1_000), waitMs)
+            event.skill = skill
             detector.history.add(event, cohort: cohort)
             wait(0)
+        }
+    }
+
+    /// Works on new items, each with these actions and then a right answer.
+    mutating func solve(_ count: Int, after actions: [LearnerEvent.Kind] = []) {
+        for _ in 0..<count {
+            if item != nil { item = "\(now)" }
+            for kind in actions + [.correct] { act(kind, after: 15) }
         }
     }
 
@@ -44,6 +53,56 @@ private struct Script {
 
 @Suite("The struggle detector")
 struct DetectorTests {
+    @Test(
+        "Right retries do not hide missed first tries, but right first tries end the episode",
+        arguments: [[LearnerEvent.Kind.error, .error, .error, .hint], [.error], [.hint]], [true, false])
+    func retries(actions: [LearnerEvent.Kind], hasItems: Bool) {
+        var learner = Script()
+        if !hasItems { learner.item = nil }
+        learner.solve(6, after: actions)
+        #expect(learner.alerts == 1)
+        learner.solve(18, after: actions)
+        #expect(learner.signals.map(\.text) == ["missed the first try on 10 of the last 10 questions"])
+        learner.solve(8)
+        #expect(learner.state == .working && learner.alerts == 1)
+    }
+
+    @Test("A learner who misses one first try in four gets no alert")
+    func ordinary() {
+        var learner = Script()
+        for _ in 0..<80 {
+            learner.solve(1, after: [.error, .hint, .error])
+            learner.solve(3)
+        }
+        #expect(learner.alerts == 0 && learner.state == .working)
+    }
+
+    @Test("After help or a long break, an alert needs three new misses", arguments: [true, false])
+    func newMisses(isHelped: Bool) {
+        var learner = Script()
+        learner.solve(20, after: [.error])
+        if isHelped { learner.detector.clearedAt = learner.now }
+        learner.wait(isHelped ? 0 : 86_400)
+        learner.wait(180)
+        learner.solve(2, after: [.error])
+        #expect(learner.alerts == 1)
+        learner.solve(1, after: [.error])
+        #expect(learner.alerts == 2)
+    }
+
+    @Test("Misses on the current skill count more")
+    func skills() {
+        let rates = ["adding", "dividing"].map { skill in
+            var learner = Script()
+            learner.skill = "adding"
+            learner.solve(4, after: [.error])
+            learner.skill = skill
+            learner.solve(1)
+            return learner.detector.history.firstTries.missRate
+        }
+        #expect(rates[0] > rates[1])
+    }
+
     @Test("An episode has one alert, and the next one waits for the cool-down unless the learner asks")
     func episodes() {
         var learner = Script()
@@ -162,10 +221,12 @@ struct DetectorTests {
     @Test("Fuzz: a history is small, survives storage, and does not depend on the order of its events")
     func historyFuzz() async throws {
         try await Fuzz.check("histories", 100) { random in
-            let events = (0..<Int.random(in: 0..<120, using: &random)).map { _ in
-                let at = Date(milliseconds: 1_000 * .random(in: 1...200, using: &random))
+            let events = (0..<Int.random(in: 0..<120, using: &random)).map { index in
+                // One visit to each item.
+                let at = Date(milliseconds: 1_000 * .random(in: 1...100, using: &random) + Milliseconds(index))
                 var event = LearnerEvent(
-                    random.pick(LearnerEvent.Kind.allCases), id: "e", at: at, classID: "c", learner: "l", lesson: "l")
+                    random.pick(LearnerEvent.Kind.allCases), id: "e", at: at, classID: "c", learner: "l", lesson: "l",
+                    item: "\(index % 30)")
                 (event.answer, event.waitMs) = (random.pick([nil, "a", "b"]), random.chance(oneIn: 50) ? 5_000 : nil)
                 event.durationMs = random.pick([nil, 0, 1, 5_000, LearnerEvent.durationMsMax])
                 return event
@@ -175,7 +236,7 @@ struct DetectorTests {
             for event in events.shuffled(using: &random) {
                 other.add(event, cohort: AnswerTimes(median: 1, deviation: 0))
             }
-            try Fuzz.demand(one.history == LearnerHistory(bytes: other.bytes) && other.bytes.count < 1_000, "\(events)")
+            try Fuzz.demand(one.history == LearnerHistory(bytes: other.bytes) && other.bytes.count < 1_600, "\(events)")
             let assessment = one.assess(at: 300_000, workingSince: 0)
             try Fuzz.demand((0...1).contains(assessment.score) && assessment.signals.count <= 3, "\(assessment)")
         }

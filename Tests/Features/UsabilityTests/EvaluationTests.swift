@@ -36,14 +36,57 @@ struct EvaluationTests {
         #expect(result.classHours == 1.0 / 60 && result.episodes == ["loud": 1, "quiet": 1])
 
         let detector = result.atDefault[0]
-        #expect([detector.precision, detector.recall, detector.delaySeconds] == [0.5, 0.5, 14])
-        #expect([detector.alertsPerHour, detector.falseAlertsPerHour] == [120, 60])
+        #expect([detector.episodes.precision, detector.recall, detector.delaySeconds] == [0.5, 0.5, 14])
+        #expect([detector.alertsPerHour, detector.alertsPerLearnerHour] == [120, 40])
         #expect(detector.found == ["loud": 1])
 
         // The budget allows one alert. Of 12 × 6 pairs of reviews, 5 × 6 are in the right order and 7 × 4 are ties.
         let errors = result.atBudget[Evaluation.Method.errorCount.rawValue]
-        #expect([errors.threshold, errors.precision, errors.delaySeconds] == [6, 1, 15])
-        #expect(errors.auc == 44.0 / 72)
+        #expect([errors.threshold, errors.episodes.precision, errors.delaySeconds] == [6, 1, 15])
+        #expect(errors.episodes.auc == 44.0 / 72)
+        #expect(errors.episodes.baseRate == 12.0 / 18)
+    }
+
+    @Test("The label of the next five first tries ignores retries, also if all rows have the same minute")
+    func nextTries() throws {
+        var text = "Anon Student Id,Time,Problem Name,Outcome"
+        for (learner, tries) in ["ann": "00000000011", "bo": "1111111"] {
+            for (item, outcome) in tries.enumerated() {
+                if outcome == "0" { text += "\n\(learner),5/22/2007 21:10,\(item),INCORRECT" }
+                text += "\n\(learner),5/22/2007 21:10,\(item),CORRECT"
+            }
+        }
+        let result = try Evaluation(read(text).events, budget: 0.5)
+        let detector = result.atDefault[0].nextTries
+        #expect([detector.auc, detector.baseRate, detector.precision] == [1, 0.75, 1])
+        #expect(result.atBudget[Evaluation.Method.runningAverage.rawValue].nextTries.auc == 1)
+    }
+
+    @Test(
+        "Times are read as spreadsheets write them",
+        arguments: [
+            ("1/7/2012 12:00:28", "2012-01-07T12:00:28Z"), ("5/22/2007 21:10", "2007-05-22T21:10:00Z"),
+            ("35096.03954", "1996-02-01T00:56:56Z"), ("2/1/96 12:05 AM", "1996-02-01T00:05:00Z"),
+            ("2007/05/22 9:10:01 pm", "2007-05-22T21:10:01Z"), ("1100000000000", "2004-11-09T11:33:20Z"),
+        ])
+    func times(text: String, expected: String) throws {
+        let log = try read("Anon Student Id,Time,Problem Name,Outcome\ns,\(text),p,OK")
+        #expect(log.events[0].event.at.ISO8601Format() == expected)
+    }
+
+    @Test("A step of KDD Cup becomes its tries, and one without an outcome is skipped")
+    func steps() throws {
+        let log = try read(
+            """
+            Anon Student Id,Problem Name,Step Name,Step Start Time,First Transaction Time,Step End Time,\
+            Correct First Attempt,Incorrects,Hints,Corrects,KC(Default)
+            s,p,a,2005-09-09 12:00:00.0,2005-09-09 12:00:05.0,2005-09-09 12:00:35.0,0,2,1,1,add~~carry
+            s,p,b,,,2005-09-09 12:00:45.0,1,0,0,1,
+            s,p,c,,,,,,,,add
+            """)
+        #expect(log.events.map(\.event.kind) == [.error, .error, .hint, .correct, .correct])
+        #expect(seconds(log) == [0, 10, 20, 30, 40])
+        #expect(log.skipped == 1 && log.events[0].event.skill == "add" && log.events[0].event.durationMs == 5_000)
     }
 
     @Test("A request for help counts in only one of the detector's rows")
@@ -106,7 +149,7 @@ struct EvaluationTests {
         #expect(seconds(log) == [0, 9, 20.5])
         #expect(log.events.map(\.event.durationMs) == [2_500, nil, 11_000])
         #expect(log.events.map(\.label) == ["struggling", nil, nil])
-        #expect(log.events[0].event.answer == "\"3" && log.events[0].skill == "circle")
+        #expect(log.events[0].event.answer == "\"3" && log.events[0].event.skill == "circle")
     }
 
     @Test("ASSISTments 2009 is read with Latin-1, quoted fields and a row for each skill")
@@ -121,7 +164,7 @@ struct EvaluationTests {
         let log = try EventLog(Data(text.unicodeScalars.map { UInt8($0.value) }))
         #expect(log.events.map(\.event.kind) == [.error, .error, .hint, .correct, .correct])
         #expect(seconds(log) == [0, 10, 20, 30, 34])
-        #expect(log.skipped == 1 && log.events[0].skill == "é, \"a\"\nb")
+        #expect(log.skipped == 1 && log.events[0].event.skill == "é, \"a\"\nb")
     }
 
     @Test(
@@ -158,6 +201,7 @@ struct EvaluationTests {
             ("studentId,problemId,endTime,correct\nu,p", "line 2: the row has 2 fields"),
             ("studentId,problemId,endTime,correct\n\"u,p,1,1", "line 2: a quoted field"),
             ("Anon Student Id\tTime\tProblem Name\tOutcome\ns\tnoon\tp\tOK", "line 2: 'Time' must be a time"),
+            ("Anon Student Id,Time,Problem Name,Outcome\ns,22/5/2007 21:10,p,OK", "line 2: 'Time' must be a time"),
             ("\n{}", "line 2: "),
         ])
     func invalid(text: String, problem: String) throws {

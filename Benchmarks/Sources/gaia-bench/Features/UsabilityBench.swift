@@ -263,7 +263,7 @@ private struct UsabilityRun: Sendable {
     /// Opens the page of a new class, and waits until it has shown a first alert, which is not measured.
     private func watch(_ id: String, port: Int) async throws {
         try await store.setClass(
-            id, teacher: Self.teacher, alertsMax: 1_000, escalateAfterSeconds: 3_600)
+            id, teacher: Self.teacher, alertsMax: 1_000, escalateAfterSeconds: 3_600, budget: 10_000)
         try await tab.signIn(at: "http://127.0.0.1:\(port)", token: Self.teacherToken)
         _ = try await tab.navigate(to: "http://127.0.0.1:\(port)/class?id=\(id)")
         let script = """

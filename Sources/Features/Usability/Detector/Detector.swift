@@ -25,10 +25,14 @@ package struct Detector: Sendable, Equatable {
         /// At most three, the strongest first.
         package let signals: [Signal]
         package let change: Change?
+
+        /// Requests for help do not count against the class's budget.
+        var usesBudget: Bool { change == .raiseAlert && !signals.contains { $0.kind == .helpRequest } }
     }
 
     /// The same as in `usability.class`.
-    package static let thresholdDefault = 0.7
+    package static let thresholdDefault = 0.7, budgetDefault = 12.0
+    static let thresholdMin = 0.5
     /// A request for help reaches it.
     package static let thresholdMax = 0.95
     /// The fewest events for an alert, unless the learner asks for help.
@@ -51,26 +55,45 @@ package struct Detector: Sendable, Equatable {
 
     /// Call this after new events, and every few seconds while there are none.
     ///
-    /// - Parameter workingSince: since when at least half of the class has been active each minute; nil if it is not.
+    /// - Parameters:
+    ///   - threshold: from which the learner is struggling.
+    ///   - alertThreshold: the score that the class's budget demands for an alert. A request for help needs none.
+    ///   - workingSince: since when at least half of the class has been active each minute; nil if it is not.
     package mutating func assess(
-        at now: Milliseconds, threshold: Double = thresholdDefault, workingSince: Milliseconds?
+        at now: Milliseconds, threshold: Double = thresholdDefault, alertThreshold: Double = 0,
+        workingSince: Milliseconds?
     ) -> Assessment {
         let found = Evidence(history, at: now, clearedAt: clearedAt, workingSince: workingSince).signals
         let isGone = isGone(at: now, found.map(\.kind))
         let signals = isGone ? [] : found
         // Noisy-OR: each signal removes its share of the remaining doubt.
-        let score = ((1 - signals.reduce(1) { $0 * (1 - $1.strength) }) * 1_000).rounded() / 1_000
-        let asks = signals.contains { $0.kind == .helpRequest }
-        let next = isGone ? .away : nextState(at: now, margin: score - min(threshold, Self.thresholdMax), signals)
+        let current = Self.rounded(1 - signals.filter { $0.kind != .firstTries }.reduce(1) { $0 * (1 - $1.strength) })
+        let (asks, threshold) = (signals.contains { $0.kind == .helpRequest }, min(threshold, Self.thresholdMax))
+        // First tries are not added to that, or a wrong answer would count twice.
+        let score = isGone ? 0 : max(history.firstTries.strength, asks ? current : damped(current, threshold))
+        // The state follows only from what a teacher can be shown. Sums such as 0.7 + 0.05 are not exact.
+        let margin = max(current, signals.first?.strength ?? 0) - threshold + 1e-9
+        let next = isGone ? .away : nextState(at: now, margin: margin, signals)
         if next != state { (state, since) = (next, now) }
 
         var change: Assessment.Change?
-        if state == .struggling, !hasAlert, asks || now - endedAt >= Self.coolDown {
+        if state == .struggling, !hasAlert,
+            asks || now - endedAt >= Self.coolDown && margin >= 0 && score >= alertThreshold
+        {
             (hasAlert, change) = (true, .raiseAlert)
         } else if state != .struggling, hasAlert {
             (hasAlert, endedAt, change) = (false, now, .endAlert)
         }
         return Assessment(score: score, signals: Array(signals.prefix(3)), change: change)
+    }
+
+    static func rounded(_ score: Double) -> Double { (score * 1_000).rounded() / 1_000 }
+
+    /// Weak signals and bursts of wrong answers are common in ordinary work. They must neither blur the ranking by first tries, nor use
+    /// up the budget.
+    private func damped(_ strength: Double, _ threshold: Double) -> Double {
+        if strength <= threshold { return strength < Self.thresholdMin ? strength / 2 : strength }
+        return Self.rounded(threshold + (strength - threshold) * history.firstTries.missRate)
     }
 
     private func isGone(at now: Milliseconds, _ signals: [Signal.Kind]) -> Bool {
@@ -85,10 +108,8 @@ package struct Detector: Sendable, Equatable {
         return state == .away || !signals.contains(.helpRequest) && now - history.slowUntil >= Self.awayAfter
     }
 
-    /// - Parameter margin: the score minus the threshold.
+    /// - Parameter margin: the strength of the signals minus the threshold.
     private func nextState(at now: Milliseconds, margin: Double, _ signals: [Signal]) -> LearnerState {
-        // Sums such as 0.7 + 0.05 are not exact.
-        let margin = margin + 1e-9
         if state == .struggling ? margin >= -0.2 || isHeld : margin >= 0 && Self.isEnough(signals) {
             return .struggling
         }

@@ -1,7 +1,7 @@
 import Glibc
 
-/// A learner's latest events of each kind: all that the detector needs, in less than a kilobyte. The order in which they are added
-/// does not matter.
+/// A learner's latest events of each kind, and their first tries: all that the detector needs, in less than 1.6 kB. Events can be added
+/// out of order.
 package struct LearnerHistory: Sendable, Equatable {
     package struct Entry: Sendable, Equatable {
         package let at: Milliseconds
@@ -29,14 +29,19 @@ package struct LearnerHistory: Sendable, Equatable {
     package private(set) var entries: [Entry] = []
     /// Up to this time, the app or the fleet was slow.
     package private(set) var slowUntil: Milliseconds = 0
+    private(set) var firstTries = FirstTries()
 
     package init() {}
 
     /// When the learner last did something.
     package var activeAt: Milliseconds { entries.last?.at ?? 0 }
 
-    /// - Parameter cohort: how long other learners take for the event's item.
-    package mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?) {
+    /// - Parameters:
+    ///   - cohort: how long other learners take for the event's item.
+    ///   - difficulty: the share of the class whose first answer to it was wrong.
+    /// - Returns: whether the event is a first try.
+    @discardableResult
+    package mutating func add(_ event: LearnerEvent, cohort: AnswerTimes?, difficulty: Double? = nil) -> Bool {
         let at = event.at.milliseconds
         if event.waitMs ?? 0 >= Self.slowWaitMs { noteSlowSystem(at: at) }
         let duration = event.durationMs ?? 0
@@ -53,6 +58,7 @@ package struct LearnerHistory: Sendable, Equatable {
         {
             entries.remove(at: oldest)
         }
+        return firstTries.add(event, difficulty: difficulty)
     }
 
     package mutating func noteSlowSystem(at time: Milliseconds) { slowUntil = max(slowUntil, time + Self.slowMargin) }
@@ -69,21 +75,31 @@ package struct LearnerHistory: Sendable, Equatable {
     }
 }
 
-// The stored form, little-endian: slowUntil (8 bytes), then for each entry: at (8), content (4), duration (4), kind (1), slow (1),
-// item (4).
+// The stored form, little-endian: a head, the first tries, and the entries.
 extension LearnerHistory {
-    private static let entryBytes = 22
+    private static let headBytes = 11, tryBytes = 20, entryBytes = 22
     private static let kinds = LearnerEvent.Kind.allCases
 
     /// Skips kinds that a newer release has added.
     init(bytes: [UInt8]) {
-        guard bytes.count >= 8 else { return }
+        guard bytes.count >= Self.headBytes else { return }
         func number<Number: FixedWidthInteger & BitwiseCopyable>(at offset: Int) -> Number {
             Number(littleEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: offset, as: Number.self) })
         }
         slowUntil = number(at: 0)
+        (firstTries.earlier, firstTries.earlierMissed) = (bytes[8], bytes[9])
+        let triesEnd = min(bytes.count, Self.headBytes + Int(bytes[10]) * Self.tryBytes)
+        for start in stride(from: Self.headBytes, through: triesEnd - Self.tryBytes, by: Self.tryBytes)
+        where bytes[start + 18] < Self.kinds.count {
+            let (at, length): (Milliseconds, UInt32) = (number(at: start), number(at: start + 8))
+            firstTries.latest.append(
+                FirstTries.Try(
+                    at: at, until: at + Milliseconds(length), item: number(at: start + 12),
+                    skill: number(at: start + 16),
+                    kind: Self.kinds[Int(bytes[start + 18])], difficulty: bytes[start + 19]))
+        }
         entries.reserveCapacity(bytes.count / Self.entryBytes + 1)
-        for start in stride(from: 8, through: bytes.count - Self.entryBytes, by: Self.entryBytes)
+        for start in stride(from: triesEnd, through: bytes.count - Self.entryBytes, by: Self.entryBytes)
         where bytes[start + 16] < Self.kinds.count {
             entries.append(
                 Entry(
@@ -94,7 +110,8 @@ extension LearnerHistory {
     }
 
     var bytes: [UInt8] {
-        Array(unsafeUninitializedCapacity: 8 + entries.count * Self.entryBytes) { buffer, count in
+        let size = Self.headBytes + firstTries.latest.count * Self.tryBytes + entries.count * Self.entryBytes
+        return Array(unsafeUninitializedCapacity: size) { buffer, count in
             let bytes = UnsafeMutableRawBufferPointer(buffer)
             func append<Number: FixedWidthInteger & BitwiseCopyable>(_ number: Number) {
                 bytes.storeBytes(of: number.littleEndian, toByteOffset: count, as: Number.self)
@@ -102,6 +119,17 @@ extension LearnerHistory {
             }
             count = 0
             append(slowUntil)
+            append(firstTries.earlier)
+            append(firstTries.earlierMissed)
+            append(UInt8(firstTries.latest.count))
+            for one in firstTries.latest {
+                append(one.at)
+                append(UInt32(one.until - one.at))
+                append(one.item)
+                append(one.skill)
+                append(one.kind.position)
+                append(one.difficulty)
+            }
             for entry in entries {
                 append(entry.at)
                 append(entry.content)

@@ -1,6 +1,7 @@
 /// A pattern in a learner's events that suggests a struggle.
 package struct Signal: Sendable, Equatable {
     package enum Kind: String, Sendable, CaseIterable {
+        case firstTries = "first_tries"
         case errorStreak = "error_streak"
         case identicalRetries = "identical_retries"
         case rapidClicks = "rapid_clicks"
@@ -12,6 +13,8 @@ package struct Signal: Sendable, Equatable {
         /// The strength for one, two, three … events. These are judgements, not fitted to data of real learners.
         fileprivate var strengths: [Double] {
             switch self {
+            // See `FirstTries.strength`.
+            case .firstTries: []
             case .errorStreak: [0, 0.2, 0.4, 0.55, 0.7, 0.8, 0.85, 0.9, 0.95]
             case .identicalRetries: [0, 0.15, 0.35, 0.45]
             case .rapidClicks: [0, 0, 0, 0.3]
@@ -31,7 +34,9 @@ package struct Signal: Sendable, Equatable {
     /// For the teacher. It describes behaviour, not feelings.
     package let text: String
     package let events: [LearnerHistory.Entry]
+}
 
+extension Signal {
     /// Nil if there are too few events.
     fileprivate init?(_ kind: Kind, _ events: [LearnerHistory.Entry], _ text: (Int) -> String) {
         guard !events.isEmpty, let strength = kind.strengths.prefix(events.count).last, strength > 0 else { return nil }
@@ -48,6 +53,8 @@ struct Evidence {
     static let idleAfter: Milliseconds = 90_000
     /// How long a request for help counts.
     static let requestTime: Milliseconds = 1_800_000
+    /// How long a missed first try can be the reason for an alert.
+    static let missTime: Milliseconds = 3_600_000
 
     private let history: LearnerHistory
     /// The start of the current work.
@@ -55,13 +62,13 @@ struct Evidence {
     /// The events since the last correct answer.
     private let unsolved: [Entry]
     private let request: Entry?
-    private let silence: Milliseconds
+    private let silence, clearedAt: Milliseconds
 
     /// - Parameters:
     ///   - clearedAt: earlier events do not count.
     ///   - workingSince: nil if most of the class does nothing.
     init(_ history: LearnerHistory, at now: Milliseconds, clearedAt: Milliseconds, workingSince: Milliseconds?) {
-        self.history = history
+        (self.history, self.clearedAt) = (history, clearedAt)
         let cleared = max(clearedAt, history.entries.last { $0.kind == .finish }?.at ?? 0)
         let start = max(cleared, history.activeAt - Self.window)
         let solved = max(cleared, history.entries.last { $0.kind == .correct }?.at ?? 0)
@@ -73,13 +80,33 @@ struct Evidence {
 
     /// The strongest first.
     var signals: [Signal] {
-        [errorStreak, identicalRetries, rapidClicks, undoLoop, helpDensity, helpRequest, latency, idle, leaving]
-            .compactMap(\.self).sorted { $0.strength > $1.strength }
+        [
+            firstTries, errorStreak, identicalRetries, rapidClicks, undoLoop, helpDensity, helpRequest, latency, idle,
+            leaving,
+        ]
+        .compactMap(\.self).sorted { $0.strength > $1.strength }
     }
 
     /// Unsolved events that a slow system cannot explain.
     private func own(_ kind: LearnerEvent.Kind, within span: Milliseconds = window) -> [Entry] {
         unsolved.filter { $0.kind == kind && $0.at > max(history.slowUntil, history.activeAt - span) }
+    }
+
+    /// The rate remembers earlier lessons, and what happened before a teacher came. A signal also needs new misses.
+    private var firstTries: Signal? {
+        let tries = history.firstTries.latest.suffix(10).filter {
+            $0.at > max(clearedAt, history.activeAt - Self.missTime)
+        }
+        let missed = tries.filter(\.isMissed)
+        guard missed.count >= Detector.evidenceMin, history.entries.last?.kind != .finish,
+            case let strength = history.firstTries.strength, strength >= Detector.thresholdMin
+        else { return nil }
+        return Signal(
+            kind: .firstTries, strength: strength,
+            text: "missed the first try on \(missed.count) of the last \(tries.count) questions",
+            events: missed.map {
+                Entry(at: $0.at, kind: $0.kind, item: 0, content: 0, durationMs: 0, isSlowForCohort: false)
+            })
     }
 
     /// When an app does not respond, people send their answer again. So then only different answers count.

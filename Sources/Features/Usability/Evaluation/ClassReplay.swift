@@ -12,12 +12,20 @@ struct ClassReplay {
         fileprivate(set) var scores = Evaluation.Method.allCases.map { _ in ScoreTrace() }
         /// The detector's own alerts, with and without requests for help.
         fileprivate(set) var alerts: [[Milliseconds]] = [[], []]
+        /// Each with the scores of all methods right after it.
+        fileprivate(set) var firstTries: [(at: Milliseconds, isMissed: Bool, scores: [Double])] = []
         fileprivate var detectors = [Detector(), Detector()]
         private var errors: [Milliseconds] = []
-        private var streak = 0
+        private var streak = 0, average = 0.0
         private var label: String?
 
-        fileprivate mutating func add(_ labelled: LabelledEvent, cohort: AnswerTimes?) {
+        /// Whether at least three of the five first tries from this one on are wrong. Nil if there are fewer.
+        func missesMost(from index: Int) -> Bool? {
+            index + 5 <= firstTries.count ? firstTries[index..<index + 5].count(where: \.isMissed) >= 3 : nil
+        }
+
+        /// - Returns: whether the event is a first try.
+        fileprivate mutating func add(_ labelled: LabelledEvent, cohort: AnswerTimes?, difficulty: Double?) -> Bool {
             let (event, now) = (labelled.event, labelled.event.at.milliseconds)
             var previous = now
             if let session = sessions.last, now - session.upperBound <= Detector.awayAfter {
@@ -31,18 +39,24 @@ struct ClassReplay {
                 episodes[episodes.count - 1].end = now
             }
             label = labelled.label
-            detectors[0].history.add(event, cohort: cohort)
-            if event.kind != .help { detectors[1].history.add(event, cohort: cohort) }
+            let isFirstTry = detectors[0].history.add(event, cohort: cohort, difficulty: difficulty)
+            if event.kind != .help { detectors[1].history.add(event, cohort: cohort, difficulty: difficulty) }
             if event.kind == .error { (errors, streak) = (errors.suffix(99) + [now], streak + 1) }
             if event.kind == .correct { streak = 0 }
+            if isFirstTry { average += 0.1 * ((event.kind == .correct ? 0 : 1) - average) }
+            return isFirstTry
         }
 
-        fileprivate mutating func assess(at now: Milliseconds, workingSince: Milliseconds?, isReview: Bool) {
+        fileprivate mutating func assess(
+            at now: Milliseconds, workingSince: Milliseconds?, isReview: Bool, budgets: inout [BudgetReplay]
+        ) {
             // As in `SQL.membersSilent`.
             for index in detectors.indices where !isReview || now - detectors[index].history.activeAt > 30_000 {
-                let assessment = detectors[index].assess(at: now, workingSince: workingSince)
+                let assessment = detectors[index].assess(
+                    at: now, alertThreshold: budgets[index].threshold(at: now), workingSince: workingSince)
                 scores[index].set(assessment.score, at: now)
                 if assessment.change == .raiseAlert { alerts[index].append(now) }
+                if assessment.usesBudget { budgets[index].alerts.append(now) }
             }
             errors.removeAll { now - $0 >= 300_000 }
             // The baseline also knows when the whole class pauses. Otherwise it would be too easy to beat.
@@ -53,6 +67,7 @@ struct ClassReplay {
                 (.errorStreak, min(100, streak)),
             ]
             for (method, score) in baselines { scores[method.rawValue].set(isDone ? 0 : Double(score), at: now) }
+            scores[Evaluation.Method.runningAverage.rawValue].set(isDone ? 0 : Detector.rounded(average), at: now)
         }
     }
 
@@ -60,6 +75,12 @@ struct ClassReplay {
     private var present: Set<String> = []
     private var workingSince: Milliseconds?
     private var reviewAt: Milliseconds = 0
+    /// One for each of a learner's detectors.
+    private var budgets: [BudgetReplay]
+    /// By lesson and item, then by learner: whether the first answer was wrong.
+    private var answers: [[String]: [String: Bool]] = [:]
+
+    init(budget: Double) { budgets = Array(repeating: BudgetReplay(perHour: budget), count: 2) }
 
     /// Add events in the order of their times.
     mutating func add(_ labelled: LabelledEvent, cohort: AnswerTimes?) {
@@ -67,8 +88,23 @@ struct ClassReplay {
         review(until: now)
         reviewAt = Self.review(after: now)
         present.insert(id)
-        learners[id, default: Learner()].add(labelled, cohort: cohort)
-        learners[id]?.assess(at: now, workingSince: workingSince, isReview: false)
+        var learner = learners.removeValue(forKey: id) ?? Learner()
+        let isFirstTry = learner.add(labelled, cohort: cohort, difficulty: difficulty(before: labelled.event))
+        learner.assess(at: now, workingSince: workingSince, isReview: false, budgets: &budgets)
+        if isFirstTry {
+            learner.firstTries.append((now, labelled.event.kind != .correct, learner.scores.map(\.latest)))
+        }
+        learners[id] = learner
+    }
+
+    /// From 5 to 30 learners, as in `SQL.eventsAdd`.
+    private mutating func difficulty(before event: LearnerEvent) -> Double? {
+        guard let item = event.item else { return nil }
+        let known = answers[[event.lesson, item]] ?? [:]
+        if known.count < 30, known[event.learner] == nil, event.kind == .correct || event.kind == .error {
+            answers[[event.lesson, item], default: [:]][event.learner] = event.kind == .error
+        }
+        return known.count < 5 ? nil : Double(known.count(where: \.value)) / Double(known.count)
     }
 
     static func review(after time: Milliseconds) -> Milliseconds { (time / reviewPeriod + 1) * reviewPeriod }
@@ -82,9 +118,27 @@ struct ClassReplay {
             let active = present.compactMap { learners[$0]?.detectors[0] }
                 .count { $0.history.activeAt > reviewAt - 60_000 || $0.state == .finished }
             workingSince = 2 * active >= present.count ? workingSince ?? reviewAt : nil
-            for id in present { learners[id]?.assess(at: reviewAt, workingSince: workingSince, isReview: true) }
+            // The highest scores get what is left of the budget.
+            let ranked: [(Double, String)] = present.map { (learners[$0]?.scores[0].latest ?? 0, $0) }
+            for (_, id) in ranked.sorted(by: >) {
+                learners[id]?.assess(at: reviewAt, workingSince: workingSince, isReview: true, budgets: &budgets)
+            }
             reviewAt += Self.reviewPeriod
         }
+    }
+}
+
+/// The alert budget of a class, as in `usability.alert_threshold`.
+struct BudgetReplay {
+    let perHour: Double
+    var alerts: ArraySlice<Milliseconds> = []
+
+    mutating func threshold(at now: Milliseconds) -> Double {
+        let (allowed, floor) = (perHour.rounded(.up), Detector.thresholdDefault)
+        let start = now - Milliseconds(allowed / perHour * 3_600_000)
+        alerts = alerts.drop { $0 <= start }
+        let used = Double(alerts.count) / allowed
+        return used >= 1 ? .infinity : floor + (Detector.thresholdMax - floor) * max(0, 2 * used - 1)
     }
 }
 

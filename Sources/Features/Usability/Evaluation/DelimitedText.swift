@@ -1,5 +1,5 @@
-import FleetModel
 import FoundationEssentials
+import Glibc
 
 /// A cursor over the rows of CSV (RFC 4180) or tab-separated text with a heading. It must not outlive its bytes.
 final class DelimitedText {
@@ -98,9 +98,43 @@ final class DelimitedText {
     /// Reads local time as UTC, because only differences matter.
     func time(_ column: String) throws -> Date {
         let text = try required(column)
-        let json = Array("\"\(text)Z\"".utf8).map { $0 == UInt8(ascii: " ") ? UInt8(ascii: "T") : $0 }
-        do { return try PayloadCoding.decode(Date.self, from: json) } catch {
-            throw problem("'\(column)' must be a time such as 2012-09-28 15:11:27, not '\(text.prefix(40))'")
+        guard let seconds = Double(text).flatMap(Self.seconds(number:)) ?? Self.seconds(date: text) else {
+            throw problem(
+                "'\(column)' must be a time such as 2012-09-28 15:11:27, 9/28/2012 15:11 or 41180.63295, not '\(text.prefix(40))'"
+            )
         }
+        return Date(timeIntervalSince1970: seconds)
+    }
+
+    /// A spreadsheet's days since 30 December 1899, or seconds or milliseconds since 1970.
+    private static func seconds(number: Double) -> Double? {
+        switch number {
+        case 1e4..<1e5: ((number - 25_569) * 86_400).rounded()
+        case 1e8..<1e10: number
+        case 1e11..<1e13: number / 1_000
+        default: nil
+        }
+    }
+
+    /// Year-month-day or month/day/year. Spreadsheets can drop the century and the seconds, or the time at midnight, and add AM or PM.
+    private static func seconds(date: String) -> Double? {
+        var words = date.uppercased().utf8.split { "-/:TZ ".utf8.contains($0) }.map {
+            String(decoding: $0, as: UTF8.self)
+        }
+        let half = words.last == "AM" || words.last == "PM" ? words.removeLast() : nil
+        guard [3, 5, 6].contains(words.count) else { return nil }
+        words += ["0", "0", "0"]
+        var parts = words.prefix(5).compactMap { UInt16($0) }.map { Int32($0) }
+        guard parts.count == 5, let second = Double(words[5]), (0..<61).contains(second) else { return nil }
+        if words[0].count < 4 { parts.insert(parts.remove(at: 2), at: 0) }
+        if parts[0] < 100 { parts[0] += parts[0] < 70 ? 2_000 : 1_900 }
+        if let half, parts[3] <= 12 { parts[3] = parts[3] % 12 + (half == "PM" ? 12 : 0) }
+        var time = tm()
+        (time.tm_year, time.tm_mon) = (parts[0] - 1_900, parts[1] - 1)
+        (time.tm_mday, time.tm_hour, time.tm_min) = (parts[2], parts[3], parts[4])
+        let start = timegm(&time)
+        // `timegm` turns 30 February into a day in March.
+        let kept: [Int32] = [parts[0], time.tm_mon + 1, time.tm_mday, time.tm_hour, time.tm_min]
+        return kept == parts ? Double(start) + second : nil
     }
 }

@@ -10,19 +10,17 @@ extension UsabilityCommand {
             abstract: "Replay a log through the detector, and compare it with simple rules.",
             discussion: "It needs no servers. docs/usability-evaluation.md describes the layouts and the metrics.")
 
-        @Argument(help: "JSON Lines of events, a DataShop transaction export, or an ASSISTments CSV file.")
+        @Argument(help: "JSON Lines of events, or a table from DataShop, KDD Cup 2010 or ASSISTments.")
         var file: String
         @Option(help: ArgumentHelp("The column that says whether the learner really struggled.", valueName: "column"))
         var label: String?
-        @Option(help: ArgumentHelp("The most alerts per class hour.", valueName: "alerts"))
-        var budget = 12
+        @Option(
+            help: ArgumentHelp("The most alerts per class hour, such as 12 or 0.5.", valueName: "alerts"),
+            transform: alertBudget)
+        var budget = Detector.budgetDefault
 
         /// A label column with more values than this is not broken down.
         private static let kindsMax = 20
-
-        func validate() throws {
-            guard budget > 0 else { throw ValidationError("--budget must be at least 1") }
-        }
 
         func run() async throws {
             try await report {
@@ -32,10 +30,11 @@ extension UsabilityCommand {
                 }
                 do {
                     let log = try EventLog(data, label: label) { showProgress("reading", $0, data.count) }
-                    let result = try Evaluation(log.events, budget: Double(budget), progress: showProgress)
+                    let result = try Evaluation(log.events, budget: budget, progress: showProgress)
                     Progress.shared.clear()
                     describe(log, result)
-                    compare(result)
+                    compare(result, \.episodes)
+                    listKinds(result)
                 } catch let error as InvalidLog {
                     throw ProcessFailure(.refused, "\(file): \(error)")
                 }
@@ -47,8 +46,20 @@ extension UsabilityCommand {
             let sizes = (counts + [result.episodes.values.reduce(0, +)]).map(Terminal.grouped)
             Terminal.print(
                 Terminal.table(
-                    ["layout", "events", "skipped rows", "learners", "classes", "episodes", "class hours"],
-                    [[log.layout.rawValue] + sizes + [cell(result.classHours, "%.1f")]]))
+                    [
+                        "layout", "events", "skipped rows", "learners", "classes", "episodes", "class hours",
+                        "learner hours",
+                    ],
+                    [
+                        [log.layout.rawValue] + sizes + [
+                            cell(result.classHours, "%.1f"), cell(result.learnerHours, "%.1f"),
+                        ]
+                    ]))
+            if result.classHours * budget < 1 {
+                Terminal.print("The log is too short for even one alert. Use a longer log, or raise --budget.")
+            }
+            Terminal.print("\nLabels: at least 3 of the learner's next 5 first tries are wrong.")
+            compare(result, \.nextTries)
             if let column = log.labelColumn {
                 Terminal.print("\nLabels: the column '\(column)'.")
             } else {
@@ -66,12 +77,13 @@ extension UsabilityCommand {
             }
         }
 
-        private func compare(_ result: Evaluation) {
-            Terminal.print("\nWith at most \(budget) alerts per class hour:\n\(table(result.atBudget))")
-            if result.classHours * Double(budget) < 1 {
-                Terminal.print("The log is too short for even one alert. Use a longer log, or raise --budget.")
-            }
-            Terminal.print("\nAs the fleet runs it by default:\n\(table(result.atDefault))")
+        private func compare(_ result: Evaluation, _ label: KeyPath<Evaluation.Row, Evaluation.Quality>) {
+            Terminal.print(
+                "\nWith at most \(cell(budget, "%g")) alerts per class hour:\n\(table(result.atBudget, label))")
+            Terminal.print("\nAs the fleet runs it with this budget:\n\(table(result.atDefault, label))")
+        }
+
+        private func listKinds(_ result: Evaluation) {
             guard (2...Self.kindsMax).contains(result.episodes.count) else { return }
             let methods = result.atDefault + result.atBudget
             let kinds = result.episodes.sorted { $0.key < $1.key }
@@ -83,15 +95,19 @@ extension UsabilityCommand {
             Terminal.print("\nEpisodes with an alert:\n\(Terminal.table(head, [all] + rows))")
         }
 
-        private func table(_ rows: [Evaluation.Row]) -> PrintableText {
-            Terminal.table(
-                ["method", "auc", "threshold", "alerts/h", "false/h", "precision", "recall", "delay s"],
-                rows.map {
-                    [
-                        $0.method.name, cell($0.auc), cell($0.threshold, "%g"), cell($0.alertsPerHour, "%.1f"),
-                        cell($0.falseAlertsPerHour, "%.1f"), cell($0.precision), cell($0.recall),
-                        cell($0.delaySeconds, "%.0f"),
-                    ]
+        private func table(_ rows: [Evaluation.Row], _ label: KeyPath<Evaluation.Row, Evaluation.Quality>)
+            -> PrintableText
+        {
+            let hasEpisodes = label == \Evaluation.Row.episodes
+            let head = ["method", "auc", "threshold", "alerts/class h", "alerts/learner h", "precision", "base rate"]
+            return Terminal.table(
+                head + (hasEpisodes ? ["recall", "delay s"] : []),
+                rows.map { row -> [String] in
+                    let quality = row[keyPath: label]
+                    return [
+                        row.method.name, cell(quality.auc, "%.3f"), cell(row.threshold, "%g"), cell(row.alertsPerHour),
+                        cell(row.alertsPerLearnerHour), cell(quality.precision), cell(quality.baseRate),
+                    ] + (hasEpisodes ? [cell(row.recall), cell(row.delaySeconds, "%.0f")] : [])
                 })
         }
 

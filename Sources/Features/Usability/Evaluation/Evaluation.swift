@@ -11,8 +11,10 @@ struct Episode {
 struct ScoreTrace {
     private(set) var changes: [(at: Milliseconds, score: Double)] = []
 
+    var latest: Double { changes.last?.score ?? 0 }
+
     mutating func set(_ score: Double, at now: Milliseconds) {
-        if score != changes.last?.score ?? 0 { changes.append((now, score)) }
+        if score != latest { changes.append((now, score)) }
     }
 
     /// One rule for all methods: an alert when the score reaches the threshold. The next one needs a fall below it, and the cool-down.
@@ -30,6 +32,31 @@ struct ScoreTrace {
     }
 }
 
+/// How often each score came with and without a label.
+private struct Samples {
+    private var counts: [Double: (labelled: Double, other: Double)] = [:]
+
+    mutating func add(_ score: Double, isLabelled: Bool) {
+        if isLabelled {
+            counts[score, default: (0, 0)].labelled += 1
+        } else {
+            counts[score, default: (0, 0)].other += 1
+        }
+    }
+
+    /// The AUC is the Mann-Whitney statistic.
+    var quality: Evaluation.Quality {
+        var (wins, labelled, below) = (0.0, 0.0, 0.0)
+        for (_, count) in counts.sorted(by: { $0.key < $1.key }) {
+            wins += count.labelled * (below + count.other / 2)
+            (labelled, below) = (labelled + count.labelled, below + count.other)
+        }
+        return Evaluation.Quality(
+            auc: labelled * below > 0 ? wins / (labelled * below) : nil,
+            baseRate: counts.isEmpty ? nil : labelled / (labelled + below))
+    }
+}
+
 /// How well the detector and simple rules find the labelled struggles. docs/usability-evaluation.md defines the metrics.
 ///
 /// ```
@@ -37,24 +64,34 @@ struct ScoreTrace {
 /// ```
 package struct Evaluation {
     package enum Method: Int, CaseIterable, Sendable {
-        case detector, withoutHelp, idle, errorCount, errorStreak
+        case detector, withoutHelp, idle, errorCount, errorStreak, runningAverage
 
         package var name: String {
-            ["detector", "detector, no help requests", "idle only", "errors in 5 minutes", "errors in a row"][rawValue]
+            [
+                "detector", "detector, no help requests", "idle only", "errors in 5 minutes", "errors in a row",
+                "running average",
+            ][rawValue]
         }
+    }
+
+    /// How well a method agrees with one label.
+    package struct Quality {
+        package var auc, baseRate, precision: Double?
     }
 
     /// One method at one threshold. Nil means that there is nothing to compute the value from.
     package struct Row {
         package let method: Method
-        package let threshold, auc, precision, recall, delaySeconds: Double?
-        package let alertsPerHour, falseAlertsPerHour: Double
+        package let threshold, recall, delaySeconds: Double?
+        /// For the labelled episodes, and for "3 of the next 5 first tries are wrong".
+        package let episodes, nextTries: Quality
+        package let alertsPerHour, alertsPerLearnerHour: Double
         /// By kind: the episodes with an alert.
         package let found: [String: Int]
     }
 
     package let classes: Int
-    package let classHours: Double
+    package let classHours, learnerHours: Double
     /// By kind.
     package let episodes: [String: Int]
     package private(set) var atBudget: [Row] = [], atDefault: [Row] = []
@@ -75,23 +112,24 @@ package struct Evaluation {
             let event = labelled.event
             let item = event.kind == .correct || event.kind == .error ? event.item : nil
             let cohort = item.flatMap { cohorts[[event.lesson, $0], default: CohortReplay()].add(event) }
-            replays[event.classID, default: ClassReplay()].add(labelled, cohort: cohort)
+            replays[event.classID, default: ClassReplay(budget: budget)].add(labelled, cohort: cohort)
         }
         for id in Array(replays.keys) { replays[id]?.review(until: .max) }
         classes = replays.count
         learners = replays.values.flatMap(\.learners.values)
         let covered = replays.values.map { Self.length(of: $0.learners.values.flatMap(\.sessions)) }
         classHours = Double(covered.reduce(0, +)) / 3_600_000
+        learnerHours = Double(learners.map { Self.length(of: $0.sessions) }.reduce(0, +)) / 3_600_000
         episodes = Dictionary(learners.flatMap(\.episodes).map { ($0.kind, 1) }, uniquingKeysWith: +)
         guard classHours > 0 else { throw InvalidLog("no learner has events at two times within ten minutes") }
 
         for method in Method.allCases {
             progress("comparing", method.rawValue, Method.allCases.count)
-            let (auc, threshold) = (auc(of: method), threshold(of: method, alertsMax: budget * classHours))
+            let threshold = threshold(of: method, alertsMax: budget * classHours)
             atBudget.append(
-                row(method, threshold, auc) { $0.scores[method.rawValue].alerts(threshold: threshold ?? .infinity) })
+                row(method, threshold) { $0.scores[method.rawValue].alerts(threshold: threshold ?? .infinity) })
             guard method == .detector || method == .withoutHelp else { continue }
-            atDefault.append(row(method, Detector.thresholdDefault, auc) { $0.alerts[method.rawValue] })
+            atDefault.append(row(method, Detector.thresholdDefault) { $0.alerts[method.rawValue] })
         }
     }
 
@@ -107,14 +145,29 @@ package struct Evaluation {
     /// It does not use the labels. It searches from the top, because a very low threshold has few alerts too: they never end.
     private func threshold(of method: Method, alertsMax: Double) -> Double? {
         let traces = learners.map { $0.scores[method.rawValue] }
-        return Set(traces.flatMap { $0.changes.map(\.score) }).sorted(by: >).prefix { score in
-            score > 0 && Double(traces.reduce(0) { $0 + $1.alerts(threshold: score).count }) <= alertsMax
-        }.last
+        var best: (threshold: Double?, alerts: Int) = (nil, 0)
+        let steps = Set(traces.flatMap { $0.changes.map { Int($0.score * 200 + 1e-6) } })
+        for threshold in steps.sorted(by: >).map({ Double($0) / 200 }) where threshold > 0 {
+            let alerts = traces.reduce(0) { $0 + $1.alerts(threshold: threshold).count }
+            if Double(alerts) > alertsMax { break }
+            if alerts > best.alerts { best = (threshold, alerts) }
+        }
+        return best.threshold
     }
 
-    /// The Mann-Whitney statistic over all reviews during sessions.
-    private func auc(of method: Method) -> Double? {
-        var counts: [Double: (struggling: Double, other: Double)] = [:]
+    private func afterFirstTries(_ method: Method) -> Samples {
+        var samples = Samples()
+        for learner in learners {
+            for (index, one) in learner.firstTries.enumerated() {
+                guard let label = learner.missesMost(from: index + 1) else { break }
+                samples.add(one.scores[method.rawValue], isLabelled: label)
+            }
+        }
+        return samples
+    }
+
+    private func atReviews(_ method: Method) -> Samples {
+        var samples = Samples()
         for learner in learners {
             var (changes, episodes, score) = (learner.scores[method.rawValue].changes[...], learner.episodes[...], 0.0)
             for session in learner.sessions {
@@ -122,30 +175,23 @@ package struct Evaluation {
                 for now in stride(from: first, through: session.upperBound, by: Int(ClassReplay.reviewPeriod)) {
                     while let next = changes.first, next.at <= now { score = changes.removeFirst().score }
                     episodes = episodes.drop { $0.end < now }
-                    if episodes.first?.contains(now) == true {
-                        counts[score, default: (0, 0)].struggling += 1
-                    } else {
-                        counts[score, default: (0, 0)].other += 1
-                    }
+                    samples.add(score, isLabelled: episodes.first?.contains(now) == true)
                 }
             }
         }
-        var (wins, struggling, below) = (0.0, 0.0, 0.0)
-        for (_, count) in counts.sorted(by: { $0.key < $1.key }) {
-            wins += count.struggling * (below + count.other / 2)
-            (struggling, below) = (struggling + count.struggling, below + count.other)
-        }
-        return struggling * below > 0 ? wins / (struggling * below) : nil
+        return samples
     }
 
-    private func row(
-        _ method: Method, _ threshold: Double?, _ auc: Double?, alerts: (ClassReplay.Learner) -> [Milliseconds]
-    ) -> Row {
+    private func row(_ method: Method, _ threshold: Double?, alerts: (ClassReplay.Learner) -> [Milliseconds]) -> Row {
+        var forecasts: [Bool] = []
         var (total, right, delays, found) = (0, 0, [Milliseconds](), [String: Int]())
         for learner in learners {
             let times = alerts(learner)
             total += times.count
             right += times.count { time in learner.episodes.contains { $0.contains(time) } }
+            forecasts += times.compactMap { time in
+                learner.firstTries.firstIndex { $0.at > time }.flatMap(learner.missesMost)
+            }
             for episode in learner.episodes {
                 guard let first = times.first(where: episode.contains) else { continue }
                 delays.append(first - episode.start)
@@ -155,11 +201,13 @@ package struct Evaluation {
         func share(_ part: Int, _ whole: Int) -> Double? { whole > 0 ? Double(part) / Double(whole) : nil }
         delays.sort()
         let (lower, upper) = ((delays.count - 1) / 2, delays.count / 2)
+        var (labelled, next) = (atReviews(method).quality, afterFirstTries(method).quality)
+        (labelled.precision, next.precision) = (share(right, total), share(forecasts.count { $0 }, forecasts.count))
         return Row(
-            method: method, threshold: threshold, auc: auc, precision: share(right, total),
-            recall: share(delays.count, episodes.values.reduce(0, +)),
+            method: method, threshold: threshold, recall: share(delays.count, episodes.values.reduce(0, +)),
             delaySeconds: delays.isEmpty ? nil : Double(delays[lower] + delays[upper]) / 2_000,
-            alertsPerHour: Double(total) / classHours, falseAlertsPerHour: Double(total - right) / classHours,
+            episodes: labelled, nextTries: next, alertsPerHour: Double(total) / classHours,
+            alertsPerLearnerHour: Double(total) / learnerHours,
             found: found)
     }
 }

@@ -6,8 +6,8 @@ package struct LabelledEvent: Encodable, Equatable, Sendable {
     package var event: LearnerEvent
     /// The kind of struggle; nil if there is none.
     package var label: String?
-    /// For the wheel-spinning proxy: what the item practises, and what tells two visits of one item apart.
-    var skill, visit: String?
+    /// For the wheel-spinning proxy: what tells two visits of one item apart.
+    var visit: String?
 
     init(_ event: LearnerEvent, label: String?) { (self.event, self.label) = (event, label) }
 
@@ -31,6 +31,7 @@ package struct EventLog {
     package enum Layout: String, Sendable {
         case events = "JSON Lines"
         case dataShop = "DataShop transactions"
+        case steps = "KDD Cup steps"
         case assistments2009 = "ASSISTments 2009"
         case assistments2012 = "ASSISTments 2012"
         case assistments2017 = "ASSISTments 2017"
@@ -46,7 +47,7 @@ package struct EventLog {
     package internal(set) var events: [LabelledEvent] = []
     /// Nil if the labels are the wheel-spinning proxy.
     package private(set) var labelColumn: String?
-    /// Rows that repeat another, or that the tutor performed.
+    /// Rows that repeat another, that the tutor performed, or steps without a time or an outcome.
     package internal(set) var skipped = 0
 
     /// Finds the layout from the first line.
@@ -65,7 +66,19 @@ package struct EventLog {
         }
         guard !events.isEmpty else { throw InvalidLog("the file has no events") }
         events.sort { $0.event.at < $1.event.at }
+        if layout != .events { separateTimes() }
         if labelColumn == nil { labelWheelSpinning() }
+    }
+
+    /// Some tables have only minutes. The detector orders by time, so this turns the order of a learner's rows into milliseconds.
+    private mutating func separateTimes() {
+        var next: [String: Milliseconds] = [:]
+        for index in events.indices {
+            let learner = events[index].event.learner
+            let at = max(events[index].event.at.milliseconds, next[learner] ?? .min)
+            (events[index].event.at, next[learner]) = (Date(milliseconds: at), at + 1)
+        }
+        events.sort { $0.event.at < $1.event.at }
     }
 
     mutating func add(_ event: LabelledEvent) throws {
@@ -102,7 +115,7 @@ package struct EventLog {
             let value = RawJSON(unchecked: String(decoding: bytes.drop { $0 <= 0x20 }, as: UTF8.self))[column]
             hasColumn = hasColumn || value != nil
             var labelled = LabelledEvent(event, label: Self.label(value?.string ?? value?.text))
-            (labelled.skill, labelled.visit) = (event.lesson, event.session)
+            (labelled.event.skill, labelled.visit) = (event.skill ?? event.lesson, event.session)
             try add(labelled)
         }
         guard hasColumn || labelColumn == nil else { throw InvalidLog("no event has the property '\(column)'") }
@@ -112,7 +125,7 @@ package struct EventLog {
     /// Beck and Gong (2013): a learner has ten opportunities on a skill without three correct first tries in a row. This labels all the
     /// work on that skill until the learner does get three.
     private mutating func labelWheelSpinning() {
-        let skills = Dictionary(grouping: events.indices) { [events[$0].event.learner, events[$0].skill] }
+        let skills = Dictionary(grouping: events.indices) { [events[$0].event.learner, events[$0].event.skill] }
         for (key, indices) in skills where key[1] != nil {
             var (visits, streak) = (Set<[String?]>(), 0)
             let practice = indices.prefix { index in

@@ -1,9 +1,10 @@
 import FoundationEssentials
 
-// Turns the rows of DataShop and ASSISTments into events.
+// Turns the rows of DataShop, KDD Cup 2010 and ASSISTments into events.
 extension EventLog {
     /// The first column identifies the layout. The others are required too.
     private static let layouts: [(Layout, [String])] = [
+        (.steps, ["First Transaction Time", "Anon Student Id", "Problem Name", "Step Name"]),
         (.dataShop, ["Anon Student Id", "Time", "Problem Name", "Outcome"]),
         (.assistments2012, ["problem_log_id", "user_id", "problem_id", "correct", "start_time"]),
         (.assistments2009, ["order_id", "user_id", "problem_id", "correct", "ms_first_response"]),
@@ -20,7 +21,7 @@ extension EventLog {
             throw table.problem("the file looks like \(layout.rawValue), but has no column '\(column)'")
         }
         self.layout = layout
-        let levels = table.headings.filter { $0.hasPrefix("Level") }
+        let levels = table.headings.filter { $0.hasPrefix("Level") || $0 == "Problem Hierarchy" }
         // DataShop adds these two models to each data set. They say nothing about skills.
         let skill = table.headings.first {
             ($0.hasPrefix("KC (") || $0.hasPrefix("KC(")) && !$0.hasSuffix("(Single-KC)")
@@ -40,13 +41,16 @@ extension EventLog {
             let actions =
                 switch layout {
                 case .dataShop: [try table.transaction(levels: levels)]
+                case .steps: try table.stepActions(levels: levels)
                 case .assistments2017: [try table.action()]
                 default: try table.problemActions(hasTimes: layout == .assistments2012)
                 }
+            if actions.isEmpty { skipped += 1 }
+            let skills = table[skill] ?? table["skill_id"] ?? table["skill"]
             for action in actions {
                 var event = LabelledEvent(action, label: Self.label(table[labelColumn]))
-                event.skill = table[skill] ?? table["skill_id"] ?? table["skill"]
-                event.visit = layout == .dataShop ? table["Problem View"] : id ?? table["assignmentId"]
+                event.event.skill = skills.map { String($0.prefix { $0 != "~" }) }
+                event.visit = layout == .dataShop || layout == .steps ? action.session : id ?? table["assignmentId"]
                 try add(event)
             }
         }
@@ -80,12 +84,50 @@ extension DelimitedText {
             case "INCORRECT", "ERROR", "BUG": .error
             case let outcome: outcome.contains("HINT") ? .hint : .attempt
             }
-        var event = try LearnerEvent(
-            kind, id: "", at: time("Time"), classID: "\(self["School"] ?? "")/\(self["Class"] ?? "")",
-            learner: required("Anon Student Id"), lesson: levels.compactMap { self[$0] }.joined(separator: "/"),
-            item: "\(required("Problem Name"))/\(self["Step Name"] ?? "")")
+        var event = try step(kind, at: time("Time"), levels: levels)
         (event.answer, event.durationMs) = (self["Input"], try duration("Duration (sec)", unitMs: 1_000))
         return event
+    }
+
+    private func step(_ kind: LearnerEvent.Kind, at: Date, levels: [String]) throws -> LearnerEvent {
+        var event = try LearnerEvent(
+            kind, id: "", at: at, classID: "\(self["School"] ?? "")/\(self["Class"] ?? "")",
+            learner: required("Anon Student Id"), lesson: levels.compactMap { self[$0] }.joined(separator: "/"),
+            item: "\(required("Problem Name"))/\(self["Step Name"] ?? "")")
+        event.session = self["Problem View"]
+        return event
+    }
+
+    /// A row has a step's first try, and counts of the others. DataShop's own export of steps calls the outcome `First Attempt`.
+    fileprivate func stepActions(levels: [String]) throws -> [LearnerEvent] {
+        guard let column = ["Correct First Attempt", "First Attempt"].first(where: has) else {
+            throw problem("the file looks like KDD Cup steps, but has no column 'Correct First Attempt'")
+        }
+        func firstTime(_ columns: String...) throws -> Date? {
+            try columns.first { self[$0] != nil }.map { try time($0) }
+        }
+        let (start, end) = try (firstTime("Step Start Time"), firstTime("Correct Transaction Time", "Step End Time"))
+        guard let outcome = self[column]?.lowercased(), outcome != "unknown", outcome != "study",
+            let first = try firstTime("First Transaction Time") ?? start ?? end
+        else { return [] }
+        var kinds: [LearnerEvent.Kind] = [.correct]
+        if try outcome == "incorrect" || outcome == "hint" || outcome != "correct" && number(column) < 1 {
+            kinds = try misses(errors: count("Incorrects"), hints: count("Hints"), isHintFirst: outcome == "hint")
+            if try number("Corrects", or: 1) > 0 { kinds.append(.correct) }
+        }
+        let pause = max(0, (end ?? first).timeIntervalSince(first)) / Double(max(1, kinds.count - 1))
+        var events = try kinds.enumerated().map { try step($1, at: first + pause * Double($0), levels: levels) }
+        if let start, start < first { events[0].durationMs = Int(first.milliseconds - start.milliseconds) }
+        return events
+    }
+
+    private func count(_ column: String) throws -> Int { Int(min(max(0, try number(column, or: 0)), Self.repeatsMax)) }
+
+    /// At least one.
+    private func misses(errors: Int, hints: Int, isHintFirst: Bool) -> [LearnerEvent.Kind] {
+        let wrong = [LearnerEvent.Kind](repeating: .error, count: max(errors, hints == 0 ? 1 : 0))
+        let opened = [LearnerEvent.Kind](repeating: .hint, count: hints)
+        return isHintFirst ? opened + wrong : wrong + opened
     }
 
     fileprivate func action() throws -> LearnerEvent {
@@ -101,14 +143,12 @@ extension DelimitedText {
     ///
     /// - Parameter hasTimes: if false, the time of the events only gives their order.
     fileprivate func problemActions(hasTimes: Bool) throws -> [LearnerEvent] {
-        func count(_ column: String) throws -> Int { Int(min(max(0, try number(column, or: 0)), Self.repeatsMax)) }
         var kinds: [LearnerEvent.Kind] = [.correct]
         if try number("correct") < 1 {
             let attempts = try count("attempt_count")
-            let hints = [LearnerEvent.Kind](repeating: .hint, count: try count("hint_count"))
-            let errors = [LearnerEvent.Kind](repeating: .error, count: max(attempts - 1, hints.isEmpty ? 1 : 0))
-            kinds = self["first_action"] == "1" ? hints + errors : errors + hints
-            if attempts > errors.count { kinds.append(.correct) }
+            kinds = try misses(
+                errors: attempts - 1, hints: count("hint_count"), isHintFirst: self["first_action"] == "1")
+            if attempts > kinds.count(where: { $0 == .error }) { kinds.append(.correct) }
         }
         let firstMs = try duration("ms_first_response", unitMs: 1)
         let first =

@@ -115,8 +115,8 @@ private struct SimulatedLearner {
                 now = max(now, end)
             }
         }
-        // The learner solves the item or skips it.
-        act(random.chance(0.6) ? .correct : .click, after: 10)
+        // As in real tutors, only a right answer leads to the next item.
+        act(.correct, after: 10)
     }
 
     private mutating func burst(_ kind: LearnerEvent.Kind, upTo most: Int, every pause: Double) {

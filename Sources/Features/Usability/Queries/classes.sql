@@ -3,7 +3,7 @@
 -- name: classList
 -- $1 class or null
 select c.id, c.title, c.teacher, m.present, m.struggling, c.threshold, c.alerts_max,
-    (1000 * extract(epoch from c.escalate_after))::int8
+    (1000 * extract(epoch from c.escalate_after))::int8, c.budget, nullif(usability.alert_threshold(c.id), 'infinity')
 from usability.class c
 cross join lateral (
     select count(*) as present, count(*) filter (where state = 'struggling') as struggling
@@ -13,11 +13,11 @@ order by c.id;
 
 -- name: classSet
 -- Null keeps a value. An empty title or teacher removes it.
--- $1 class, $2 title, $3 teacher, $4 threshold, $5 the most alerts, $6 seconds until escalation
+-- $1 class, $2 title, $3 teacher, $4 threshold, $5 the most alerts, $6 seconds until escalation, $7 budget
 update usability.class
 set title = nullif(coalesce($2::text, title), ''), teacher = nullif(coalesce($3::text, teacher), ''),
     threshold = coalesce($4::float8, threshold), alerts_max = coalesce($5::int4, alerts_max),
-    escalate_after = coalesce(make_interval(secs => $6::int4), escalate_after)
+    escalate_after = coalesce(make_interval(secs => $6::int4), escalate_after), budget = coalesce($7::float8, budget)
 where id = $1;
 
 -- name: consentSet

@@ -11,18 +11,18 @@ select distinct c from unnest($1::text[]) c where not exists (select from usabil
 on conflict do nothing;
 
 -- name: eventsAdd
--- Stores and counts the events that are new. Returns them, and for answers the times of their cohorts.
--- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow
+-- Stores and counts the events that are new. Returns them, with the times of their cohorts and the item's difficulty for the class.
+-- $1 to $12: one array for each column, $13 app, $14 the wait from which an app is slow, $15 skills
 with stored as (
-    insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, app)
+    insert into usability.event (learner, at, id, class, lesson, item, kind, answer, target, session, duration_ms, wait_ms, skill, app)
     select *, $13::text from unnest(
         $1::text[], $2::timestamptz[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::text[], $11::int4[], $12::int4[])
+        $10::text[], $11::int4[], $12::int4[], $15::text[])
     on conflict do nothing
     returning learner, at, id, class, lesson, item, kind, duration_ms, wait_ms
 ), progress as (
-    insert into usability.progress (class, lesson, item, learner, at, duration_ms)
-    select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < $14 then duration_ms end
+    insert into usability.progress (class, lesson, item, learner, at, duration_ms, is_wrong)
+    select class, lesson, item, learner, at, case when coalesce(wait_ms, 0) < $14 then duration_ms end, kind = 'error'
     from stored
     where kind in ('correct', 'error') and item is not null
     order by at
@@ -37,7 +37,13 @@ with stored as (
     set events = c.events + excluded.events, correct = c.correct + excluded.correct, errors = c.errors + excluded.errors,
         hints = c.hints + excluded.hints, help_requests = c.help_requests + excluded.help_requests
 )
-select s.learner, s.at, s.id, c.median, c.deviation
+select s.learner, s.at, s.id, c.median, c.deviation, (
+    select count(*) filter (where is_wrong) / count(is_wrong)::float8
+    from (
+        select is_wrong from usability.progress
+        where s.kind in ('correct', 'error', 'hint') and class = s.class and lesson = s.lesson and item = s.item
+        order by learner limit 30) classmates
+    having count(is_wrong) >= 5)
 from stored s
 left join lateral (
     select median, deviation from usability.cohort where s.duration_ms > 0 and lesson = s.lesson and item = s.item offset 0) c on true;
@@ -70,7 +76,9 @@ on conflict do nothing;
 -- Locks and reads the members who have given consent. The caller has sorted them.
 -- $1 classes, $2 learners, $3 whether consent is assumed
 select m.class, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
-    m.cleared_at, c.threshold + m.threshold_raise, c.working_since
+    m.cleared_at, c.threshold + m.threshold_raise, c.working_since,
+    -- usability.raise_alert checks the budget. This only keeps a learner who was refused from trying again with each event.
+    case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class) else 0 end
 from unnest($1::text[], $2::text[]) as w (class, learner)
 -- With "offset 0", the planner cannot read a whole table that was small when it made the plan.
 cross join lateral (select * from usability.class where id = w.class offset 0) c

@@ -111,17 +111,42 @@ begin
 end
 $$;
 
--- Creates the alert of an episode. The caller has locked and updated the member.
-create or replace function usability.raise_alert(class text, learner text, reasons jsonb) returns void language sql as $$
-    select usability.lock_alerts();
+-- The score that the next alert of a class needs. It is the class's threshold until half of the last hour's budget is used, and then
+-- rises towards 0.95. With nothing left, no score reaches it. A budget of 0.5 is one alert in two hours.
+create or replace function usability.alert_threshold(class_id text) returns double precision language plpgsql stable as $$
+begin
+    return (
+        select case when used >= 1 then 'infinity' else c.threshold + (0.95 - c.threshold) * greatest(0, 2 * used - 1) end
+        from usability.class c
+        cross join lateral (
+            select count(*) / ceil(c.budget) as used from usability.alert
+            where class = c.id and uses_budget and created_at > now() - ceil(c.budget) / c.budget * interval '1 hour') a
+        where c.id = class_id);
+end
+$$;
+
+-- Creates the alert of an episode, if the budget allows it. Otherwise the episode can get it later. The caller has locked and updated
+-- the member.
+create or replace function usability.raise_alert(class text, learner text, reasons jsonb) returns void language plpgsql as $$
+#variable_conflict use_column
+declare
+    is_guess constant boolean := not $3 @> '[{"signal": "help_request"}]';
+begin
+    perform usability.lock_alerts();
+    update usability.member set has_alert = false
+    where class = $1 and learner = $2 and is_guess and score < (select usability.alert_threshold($1));
+    if found then
+        return;
+    end if;
 
     update usability.alert set state = 'ended', closed_at = now(), outcome = 'struggled_again'
     where class = $1 and learner = $2 and closed_at is null;
 
-    insert into usability.alert (class, learner, lesson, item, score, reasons)
-    select class, learner, lesson, item, score, usability.with_events($1, $2, $3)
+    insert into usability.alert (class, learner, lesson, item, score, reasons, uses_budget)
+    select class, learner, lesson, item, score, usability.with_events($1, $2, $3), is_guess
     from usability.member
-    where class = $1 and learner = $2
+    where class = $1 and learner = $2;
+end
 $$;
 
 -- The same for stronger evidence in an episode that has its alert.

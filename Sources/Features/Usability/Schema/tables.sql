@@ -9,8 +9,10 @@ create table usability.class (
     title text,
     -- A name for people, which gives no access. Without a teacher, alerts escalate at once.
     teacher text,
-    -- The score from which a learner is struggling.
+    -- The score from which a learner is struggling. It is the floor of usability.alert_threshold.
     threshold double precision not null default 0.7 check (threshold between 0.5 and 0.95),
+    -- The most alerts in an hour, apart from requests for help.
+    budget double precision not null default 12 check (budget between 0.01 and 10000),
     -- The most alerts that wait for the teacher, counted over all classes of that teacher.
     alerts_max integer not null default 5 check (alerts_max between 1 and 1000),
     escalate_after interval not null default '3 minutes' check (escalate_after > '0'),
@@ -77,6 +79,7 @@ begin
             answer text,
             target text,
             session text,
+            skill text,
             app text not null,
             primary key (learner, at, id)
         ) $table$ || case when usability.timescale() is null then 'partition by range (at)' else '' end;
@@ -110,8 +113,9 @@ create table usability.progress (
     item text collate "C" not null,
     learner text collate "C" not null,
     at timestamptz not null default now(),
-    -- The time for the first answer.
+    -- The time for the first answer, and whether it was wrong.
     duration_ms integer,
+    is_wrong boolean,
     has_struggled boolean not null default false,
     primary key (class, lesson, item, learner)
 );
@@ -144,6 +148,8 @@ create table usability.alert (
     -- At most three, the strongest first: [{signal, text, strength, events: [{id, at, kind, item, answer, target, duration_ms}]}].
     reasons jsonb not null,
     created_at timestamptz not null default now(),
+    -- False if it began with a request for help.
+    uses_budget boolean not null default true,
     opened_at timestamptz,
     escalated_at timestamptz,
     acknowledged_at timestamptz,
@@ -159,6 +165,7 @@ create table usability.alert (
 );
 create unique index alert_active on usability.alert (class, learner) where closed_at is null;
 create index alert_class on usability.alert (class, id);
+create index alert_budget on usability.alert (class, created_at) where uses_budget;
 create index alert_learner on usability.alert (learner, class, id);
 create index alert_outcome_due on usability.alert (closed_at) where state = 'helped' and outcome is null;
 
