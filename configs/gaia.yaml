@@ -151,10 +151,27 @@ pages:
   # hidden_types: [api.request.v1, mail]
   # The address of a trace in your tracing tool. TRACE stands for its id.
   # trace_url: http://localhost:16686/trace/TRACE
-  # How long a browser stays signed in.
+  # Where people open the pages. QR codes and OpenID Connect need it.
+  # url: https://fleet.example.org
+  # How long a browser stays signed in with a token or an account.
   session_hours: 12
+  # How long a browser stays signed in with a one-time code.
+  device_days: 90
   # The time limit for each database query of a page.
   timeout_ms: 5000
+
+# Signing in to the pages with OpenID Connect (docs/signing-in.md).
+oidc:
+  # The identity provider.
+  # issuer: https://login.example.org
+  # The id that the provider has given to these pages.
+  # client_id: gaia
+  # Its secret. It is safer in GAIA_OIDC_CLIENT_SECRET or oidc.client_secret_file.
+  # client_secret: a-secret-from-the-provider
+  # A file that contains the secret.
+  # client_secret_file: /run/secrets/gaia-oidc
+  # A claim with the person's address, which she cannot change. Without it, the claim email must be verified.
+  # claim: upn
 
 # HTTP calls (docs/jobs/api.md).
 api:

@@ -32,7 +32,7 @@ RUN --mount=type=cache,target=/build/.build,sharing=locked \
 FROM docker.io/library/debian:${DEBIAN} AS gaia
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-      ca-certificates haproxy libcurl4t64 libexpat1 libpq5 librabbitmq4 libssl3t64 libstdc++6 tini zlib1g \
+      ca-certificates haproxy libcurl4t64 libexpat1 libpq5 libqrencode4 librabbitmq4 libssl3t64 libstdc++6 tini zlib1g \
  && rm -rf /var/lib/apt/lists/*
 # A fixed user id, so that you can set the owner of mounted files. File jobs use /srv/files. A new volume there belongs to this
 # user, because the directory does.

@@ -57,6 +57,8 @@ final class Dashboard: Sendable {
         action("remove limit") { $0.removeLimit() }
         action("release lock") { $0.releaseLock() }
         action("add token") { try await $0.addToken() }
+        action("add device") { try await $0.addDevice() }
+        action("remove device") { try await $0.removeDevice() }
         action("rotate token") { try await $0.rotateToken() }
         action("remove token") { try await $0.removeToken() }
         action("revoke JWTs") { try $0.revokeUser() }
@@ -97,6 +99,7 @@ final class Dashboard: Sendable {
                 "/activity", menu: "Activity", needs: .grant(.view), page: { try await self.pages($0).activityPage() }),
             PageRoute(
                 "/tokens", menu: "Tokens", needs: .grant(.operate), page: { try await self.pages($0).tokensPage() }),
+            PageRoute("/devices", needs: .grant(.operate), page: { try await self.pages($0).devicesPage() }),
             PageRoute("/job.json", needs: .grant(.view), get: { try await self.pages($0).jobDocument() }),
             PageRoute("/job.log", needs: .grant(.view), get: { try await self.pages($0).wholeLog() }),
         ]

@@ -7,11 +7,14 @@ const ACK_DELAY_MS = 1000;
 
 function matches(pattern, topic) {
   const wanted = pattern.split("."), words = topic.split(".");
-  const isOpen = wanted.at(-1) === "#";
+  const isOpen = wanted[wanted.length - 1] === "#";
   if (isOpen) wanted.pop();
   return (isOpen ? words.length >= wanted.length : words.length === wanted.length)
     && wanted.every((word, index) => word === "*" || word === words[index]);
 }
+
+// Safari has it only from 15.4 on.
+const reportError = globalThis.reportError ?? console.error;
 
 // An error in one callback must not keep events from the others.
 function call(callback, ...values) {

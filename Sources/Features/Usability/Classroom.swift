@@ -15,15 +15,16 @@ package struct Classroom: Sendable {
     package struct Learner: Sendable {
         package let id: String
         package fileprivate(set) var name: String
-        package let item: String?
+        package let question: String?
         package let state: LearnerState
+        package let hasAsked: Bool
         package let since: PostgresTimestamp
         package let helpedAt: PostgresTimestamp?
 
         init(_ row: PostgresRow) throws {
-            (id, name, item) = try (row.get(0), row.get(1), row.get(2))
+            (id, name, question) = try (row.get(0), row.get(1), row.get(2))
             state = LearnerState(rawValue: try row.get(3)) ?? .working
-            (since, helpedAt) = try (row.get(4), row.get(5))
+            (since, helpedAt, hasAsked) = try (row.get(4), row.get(5), row.get(6))
         }
     }
 
@@ -31,11 +32,11 @@ package struct Classroom: Sendable {
         /// In ISO 8601 and UTC.
         package let at: String
         package let kind: String
-        package let item, answer, target: String?
+        package let question, answer, target: String?
         package let durationMs: Int?
 
         enum CodingKeys: String, CodingKey {
-            case at, kind, item, answer, target
+            case at, kind, question, answer, target
             case durationMs = "duration_ms"
         }
     }
@@ -50,8 +51,9 @@ package struct Classroom: Sendable {
         package let id: Int64
         package let learner, state: String
         package fileprivate(set) var name: String
-        package let item, teacher, intervention, outcome: String?
+        package let question, teacher, intervention, outcome: String?
         package let score: Double
+        package let hasAsked: Bool
         package let createdAt: PostgresTimestamp
         /// When the learner last got help.
         package let helpedAt: PostgresTimestamp?
@@ -60,20 +62,21 @@ package struct Classroom: Sendable {
         package let evidence: [Reason]
 
         init(_ row: PostgresRow) throws {
-            (id, learner, name, item) = try (row.get(0), row.get(1), row.get(2), row.get(3))
+            (id, learner, name, question) = try (row.get(0), row.get(1), row.get(2), row.get(3))
             (state, score, createdAt, helpedAt) = try (row.get(4), row.get(5), row.get(6), row.get(7))
             (teacher, intervention, outcome, reasons) = try (row.get(8), row.get(9), row.get(10), row.get(11))
             evidence = try row.list(12)
+            hasAsked = try row.get(13)
         }
     }
 
     /// A row of `usability.heat`.
     package struct Heat: Sendable {
-        package let lesson, item: String
+        package let lesson, question: String
         package let learners, struggled: Int
 
         init(_ row: PostgresRow) throws {
-            (lesson, item, learners, struggled) = try (row.get(0), row.get(1), row.get(2), row.get(3))
+            (lesson, question, learners, struggled) = try (row.get(0), row.get(1), row.get(2), row.get(3))
         }
     }
 

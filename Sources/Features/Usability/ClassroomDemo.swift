@@ -78,6 +78,9 @@ struct ClassroomDemo: Demo {
             room.events(of: name.lowercased()).map { labelled in
                 var event = labelled.event
                 event.name = name
+                event.title = event.item.flatMap { Int($0) }.map { (item: Int) in
+                    "What is 1/\(2 + item % 5) + 2/\(3 + item)?"
+                }
                 return event
             }
         }.sorted { $0.at < $1.at }

@@ -17,6 +17,8 @@ struct Member: Equatable {
     private let workingSince: Milliseconds?
     /// The last assessment, if it raises, strengthens or ends an alert.
     private var decision: Detector.Assessment?
+    /// Whether a new event is a request for help. An alert must show that, even if its score does not rise.
+    private var asks = false
 
     /// Reads a row of `SQL.membersLock`.
     init(_ row: PostgresRow) throws {
@@ -36,6 +38,7 @@ struct Member: Equatable {
             (name, item) = (event.name ?? name, event.item ?? (event.lesson == lesson ? item : nil))
             lesson = event.lesson
         }
+        asks = asks || event.kind == .help
         name = name ?? event.name
         detector.history.add(event, cohort: cohort, difficulty: difficulty)
     }
@@ -47,6 +50,7 @@ struct Member: Equatable {
             decision = assessment
         }
         (score, reason) = (assessment.score, assessment.signals.first?.text)
+        if asks, assessment.signals.contains(where: { $0.kind == .helpRequest }) { decision = assessment }
     }
 
     /// The parameters of `SQL.membersAdd` and `SQL.membersLock`. All transactions lock in this order, so they cannot deadlock.
@@ -72,7 +76,7 @@ struct Member: Equatable {
         // The highest scores get what is left of a budget.
         let decided = members.filter { $0.decision != nil }.sorted { $0.score > $1.score }
         var statements = [(SQL.membersSave, columns)] + decided.compactMap(\.alertStatement)
-        let classes = members.filter { $0.decision?.change != nil }.map(\.id.classID)
+        let classes = members.filter { $0.decision?.change != nil || $0.asks }.map(\.id.classID)
         if !classes.isEmpty { statements.append((SQL.alertsOpen, [.textArray(classes)])) }
         try await session.pipeline(statements)
     }

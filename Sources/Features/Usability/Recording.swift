@@ -47,6 +47,7 @@ extension UsabilityStore {
         let consenting = Set(members.map(\.id))
         let allowed = valid.filter { consenting.contains($0.member) }
         let new = try await store(allowed, app: batch.app, on: session)
+        try await storeTitles(of: new.map(\.event), on: session)
         (output.stored, output.repeated, output.withheld) = (
             new.count, allowed.count - new.count, valid.count - allowed.count
         )
@@ -112,6 +113,15 @@ extension UsabilityStore {
             let cohort = try row.get(3, as: Double?.self).map { AnswerTimes(median: $0, deviation: try row.get(4)) }
             return (event, cohort, try row.get(5, as: Double?.self))
         }
+    }
+
+    private func storeTitles(of events: [LearnerEvent], on session: PostgresSession) async throws {
+        let titled = events.filter { $0.title != nil && $0.item != nil }
+        if titled.isEmpty { return }
+        func texts(_ text: (LearnerEvent) -> String?) -> PostgresValue { .textArray(titled.map(text)) }
+        let times = PostgresValue.timestampArray(titled.map { PostgresTimestamp(milliseconds: $0.at.milliseconds) })
+        _ = try await session.execute(
+            SQL.titlesAdd, [texts(\.classID), texts(\.lesson), texts(\.item), texts(\.learner), texts(\.title), times])
     }
 
     /// Assesses the learners who send nothing, updates the cohorts, and deletes old data.

@@ -20,11 +20,11 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
     package var at: Date
     package var kind: Kind
     package var classID, learner, lesson: String
-    package var item, name, session, answer, target, skill: String?
+    package var item, name, session, answer, target, skill, title: String?
     package var durationMs, waitMs: Int?
 
     enum CodingKeys: String, CodingKey {
-        case id, at, kind, learner, lesson, item, name, session, answer, target, skill
+        case id, at, kind, learner, lesson, item, name, session, answer, target, skill, title
         case classID = "class"
         case durationMs = "duration_ms"
         case waitMs = "wait_ms"
@@ -41,6 +41,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
             "class": Field.classID, "learner": Field.learner, "lesson": Field.lesson,
             "item": Field.text("the exercise or step"),
             "name": Field.text("the learner's name, for the teacher"),
+            "title": Field.text("the question of the item, for the teacher"),
             "session": Field.text("the learner's session in your app"),
             "answer": Field.text("what the learner entered, or a hash of it"),
             "target": Field.text("what the learner clicked"),
@@ -86,6 +87,8 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
         (item, name, session) = try (optional(.item), optional(.name), optional(.session))
         (answer, target, skill) = try (optional(.answer), optional(.target), optional(.skill))
         (durationMs, waitMs) = try (time(.durationMs), time(.waitMs))
+        title = try optional(.title)
+        item = item ?? title
     }
 
     func validate() throws(InvalidParameters) {
@@ -93,7 +96,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
         try Field.check(learner: learner)
         try Field.check([
             "id": id, "lesson": lesson, "item": item, "name": name, "session": session, "answer": answer,
-            "target": target, "skill": skill,
+            "target": target, "skill": skill, "title": title,
         ])
     }
 }

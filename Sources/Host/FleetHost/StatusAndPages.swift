@@ -25,8 +25,10 @@ extension FleetConfiguration {
         let setup = PageSetup(
             http: http, management: try management(fallback: http.amqp), status: try statusParts(),
             subsystems: features.subsystems)
+        let pages = try settings(PageSettings.self)
         return try Site(
-            http, settings(PageSettings.self), parts: features.on.compactMap { try $0.pages(setup, settings: self) },
-            privateTypes: features.all.flatMap(\.privateTypes), logger: logger)
+            http, pages, parts: features.on.compactMap { try $0.pages(setup, settings: self) },
+            privateTypes: features.all.flatMap(\.privateTypes), provider: OpenIDProvider(self, site: pages.url),
+            logger: logger)
     }
 }

@@ -14,7 +14,9 @@ struct TokenCommand: AsyncParsableCommand {
             commandName: "token", abstract: "Manage the tokens of applications, workers, services and people.",
             discussion: "The grants (docs/tokens.md):\n"
                 + kinds.map { "  \($0.usage): \($0.help)" }.joined(separator: "\n"),
-            subcommands: [Add.self, Change.self, List.self, Rotate.self, Remove.self, Sign.self, Revoke.self])
+            subcommands: [
+                Add.self, Change.self, List.self, Rotate.self, Remove.self, Sign.self, Revoke.self, DeviceCommand.self,
+            ])
     }
 
     struct Add: AsyncParsableCommand {
@@ -23,7 +25,10 @@ struct TokenCommand: AsyncParsableCommand {
             discussion: "Only a hash is stored, so the secret cannot be shown again.")
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "A name for the token. It appears under Activity.", transform: tokenName)
+        @Argument(
+            help:
+                "A name for the token. It appears under Activity. For OpenID Connect, use the person's e-mail address.",
+            transform: tokenName)
         var name: String
         @OptionGroup var rights: GrantOptions
         @OptionGroup var limits: TokenLimitOptions

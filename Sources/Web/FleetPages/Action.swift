@@ -9,6 +9,8 @@ package struct Action {
     let perform: () async throws -> String?
     /// Is shown once, in the answer to the form, if the action succeeds. It is in no address and no record.
     package var secret: String?
+    /// Is shown with the secret.
+    package var picture: HTML = ""
 
     /// - Parameters:
     ///   - question: what to ask first. Nil only if the action can be undone.
@@ -49,17 +51,17 @@ extension PageContext {
         }
         let next = action.destination ?? back
         if let secret = action.secret {
-            return reveal(secret, action.target, outcome, next: next).response(site, for: user)
+            return reveal(secret, action, outcome, next: next).response(site, for: user)
         }
         return .redirect(to: "\(next)\(next.contains("?") ? "&" : "?")done=\(id)")
     }
 
-    private func reveal(_ secret: String, _ target: String, _ outcome: String, next: String) -> WebPage {
+    private func reveal(_ secret: String, _ action: Action, _ outcome: String, next: String) -> WebPage {
         WebPage(
             title: "Secret",
             content: """
-                <div class='prompt'><h1>\(target, max: 500)</h1><p>\(outcome) Copy the secret now. It is not shown again.</p>
-                <pre id='secret' tabindex='0'>\(secret)</pre>
+                <div class='prompt'><h1>\(action.target, max: 500)</h1><p>\(outcome) Copy this now. It is not shown again.</p>
+                <pre id='secret' tabindex='0'>\(secret)</pre>\(action.picture)
                 <div class='controls'><a class='button' href='\(next)' data-close>Done</a></div></div>
                 """)
     }

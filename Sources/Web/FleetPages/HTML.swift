@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStatus
+import FleetWeb
 
 /// A piece of a page. Only literals in the source code can contain markup: every interpolated string is escaped.
 ///
@@ -67,14 +68,6 @@ package struct HTML: Sendable, ExpressibleByStringInterpolation {
 
 /// A path with a percent-encoded query. Empty values are left out.
 package func address(_ path: String, _ query: [String: String]) -> String {
-    func encoded(_ text: String) -> String {
-        text.utf8.map { byte -> String in
-            switch Unicode.Scalar(byte) {
-            case "a"..."z", "A"..."Z", "0"..."9", "-", ".", "_", "/": String(Unicode.Scalar(byte))
-            default: (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
-            }
-        }.joined()
-    }
-    let pairs = query.filter { !$0.value.isEmpty }.map { "\(encoded($0.key))=\(encoded($0.value))" }.sorted()
-    return pairs.isEmpty ? path : "\(path)?\(pairs.joined(separator: "&"))"
+    let fields = FormEncoding.text(of: query)
+    return fields.isEmpty ? path : "\(path)?\(fields)"
 }

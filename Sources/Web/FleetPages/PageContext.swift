@@ -7,6 +7,8 @@ package struct PageContext: PageBuilder {
     package let site: Site
     package let user: Caller
     let path: String
+    /// For a POST request: where the browser has opened the pages.
+    package let origin: String?
     /// The query of a GET request, or the form of a POST request.
     package let fields: [String: String]
 

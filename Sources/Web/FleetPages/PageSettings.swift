@@ -6,6 +6,9 @@ package struct PageSettings: SettingGroup {
     package var hiddenTypes: [String] = []
     package var traceURL: String?
     var session: Duration = .seconds(12 * 3_600)
+    var deviceDays = 90
+    /// Without a slash at its end.
+    package var url: String?
     package var timeout: Duration = .seconds(5)
 
     package init() {}
@@ -30,7 +33,18 @@ package struct PageSettings: SettingGroup {
             }
             return text
         },
-        .duration("pages.session_hours", \.session, 1...720, "How long a browser stays signed in."),
+        .value(
+            "pages.url", \.url, example: "https://fleet.example.org",
+            "Where people open the pages. QR codes and OpenID Connect need it."
+        ) { text -> String? in
+            guard let match = text.wholeMatch(of: #/(https?://[A-Za-z0-9.:\[\]\-]{1,260})/?/#) else {
+                throw InvalidSetting("it must be an HTTP address without a path, such as https://fleet.example.org")
+            }
+            return String(match.1)
+        },
+        .duration(
+            "pages.session_hours", \.session, 1...720, "How long a browser stays signed in with a token or an account."),
+        .number("pages.device_days", \.deviceDays, 1...400, "How long a browser stays signed in with a one-time code."),
         .duration(
             "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]

@@ -1,4 +1,6 @@
+import FleetModel
 import FleetWeb
+import Logging
 import Synchronization
 
 /// The cookie of a browser that has signed in. It has the secret of a session, never a token.
@@ -9,9 +11,9 @@ package struct SessionCookie {
     /// - Parameters:
     ///   - headers: the values of the headers `Cookie`.
     ///   - host: the value of the header `Host`. Cookies ignore the port, so it is in the name: two fleets can share a machine.
-    package init(_ headers: [String], host: String?) {
+    package init(_ headers: [String], host: String?, prefix: String = "gaia") {
         let port = host?.split(separator: ":").last.flatMap { UInt16($0) }
-        name = "gaia-\(port.map { String($0) } ?? "session")="
+        name = "\(prefix)-\(port.map { String($0) } ?? "session")="
         let cookies = headers.flatMap { $0.split { $0 == ";" || $0 == " " } }
         secret =
             [Self.secure + name, name].compactMap { name in
@@ -37,9 +39,9 @@ package struct SessionCookie {
     }
 }
 
-/// Exchanges a token for a cookie.
+/// Exchanges a one-time code, a token or an account of the identity provider for a cookie.
 ///
-/// A wrong token gets its answer late, and the ``Authenticator`` logs it. Nobody is locked out: many people share one address, and
+/// A wrong one gets its answer late, and the ``Authenticator`` logs it. Nobody is locked out: many people share one address, and
 /// a stranger could do that to all of them.
 final class SignIn: Sendable {
     /// Failures queue for their answers, so guessing in parallel is no faster.
@@ -47,12 +49,20 @@ final class SignIn: Sendable {
     private static let delayMax: Duration = .seconds(10)
     /// Browsers drop larger cookies.
     private static let cookieBytesMax = 4_000
+    /// How long a person can take at the identity provider.
+    private static let providerTime: Duration = .seconds(1_800)
+    static let accountPath = "/sign-in/account"
 
-    private let lifetime: Duration
+    let provider: OpenIDProvider?
+    private let settings: PageSettings
+    private let logger: Logger
+    private let logLines = OncePerSecond()
     /// When the last failure in the queue has its turn.
     private let lastTurn = Mutex(ContinuousClock.now)
 
-    init(lifetime: Duration) { self.lifetime = lifetime }
+    init(_ settings: PageSettings, provider: OpenIDProvider?, logger: Logger) {
+        (self.settings, self.provider, self.logger) = (settings, provider, logger)
+    }
 
     func caller(of token: String, _ request: PageRequest) async throws -> Caller {
         let refusal: Problem
@@ -60,13 +70,24 @@ final class SignIn: Sendable {
             return try await request.authenticator.caller(of: token, from: "\(request.address), at /sign-in")
         } catch { refusal = error }
         guard refusal.status == .unauthorized else { throw refusal }
+        // Whoever sets up JWTs needs the reason. They begin with the Base64 of {".
+        throw try await delayed(
+            token.hasPrefix("eyJ") && JWT.isOne(token) ? "You are not signed in: \(refusal.detail)." : Self.wrongCode,
+            request)
+    }
+
+    private static let wrongCode = """
+        This code is wrong, was already used, or is too old. Check what you typed, or ask your administrator for a new code.
+        """
+
+    private func delayed(_ text: String, _ request: PageRequest) async throws -> PageError {
         let now = ContinuousClock.now
         let turn = lastTurn.withLock { last in
             last = min(max(last, now) + Self.spacing, now + Self.delayMax)
             return last
         }
         try await request.delay(seconds: 1 + Int((turn - now).components.seconds))
-        throw PageError("You are not signed in: \(refusal.detail).", status: 403)
+        return PageError(text, status: 403)
     }
 
     /// - Returns: the value of `Set-Cookie`, here and below.
@@ -75,8 +96,17 @@ final class SignIn: Sendable {
         guard token.utf8.count <= Self.cookieBytesMax else {
             throw PageError("A JWT for these pages can have \(Self.cookieBytesMax) bytes. Remove some of its claims.")
         }
-        let value = try await request.authenticator.beginSession(of: caller, token: token, lifetime: lifetime)
-        return request.cookie.header(value, for: lifetime, isSecure: request.isSecure)
+        let value = try await request.authenticator.beginSession(
+            of: caller, token: token, lifetime: settings.session, platform: request.platform)
+        return request.cookie.header(value, for: settings.session, isSecure: request.isSecure)
+    }
+
+    func begin(_ code: SignInCode, _ request: PageRequest) async throws -> String {
+        let lifetime = Duration.seconds(settings.deviceDays * 86_400)
+        let session = try await request.authenticator.beginSession(
+            code: code, lifetime: lifetime, platform: request.platform, from: "\(request.address), at /sign-in")
+        guard let session else { throw try await delayed(Self.wrongCode, request) }
+        return request.cookie.header(session, for: lifetime, isSecure: request.isSecure)
     }
 
     func end(_ request: PageRequest) async throws -> String {
@@ -84,20 +114,71 @@ final class SignIn: Sendable {
         return request.cookie.header("", for: .zero, isSecure: request.isSecure)
     }
 
+    /// Sends the browser to the identity provider, or signs it in when it comes back. Between both, a cookie has `SECRET.NEXT_PAGE`.
+    func answer(_ request: PageRequest, with provider: OpenIDProvider, _ site: Site) async throws -> PageResponse {
+        let cookie = SessionCookie(request.cookies, host: request.host, prefix: "gaia-oidc")
+        let isSecure = provider.site.hasPrefix("https://")
+        let account: String
+        do {
+            if request.path == Self.accountPath {
+                let next = site.ownPage(request.query["next"]).utf8.prefix(Self.cookieBytesMax / 2)
+                let secret = "\(AccessSecret.random(prefix: "")).\(Base64URL.encoded(next))"
+                return .redirect(
+                    to: try await provider.address(secret: secret),
+                    cookie: cookie.header(secret, for: Self.providerTime, isSecure: isSecure))
+            }
+            account = try await provider.account(request.query, secret: cookie.secret)
+        } catch {
+            if logLines.allows() {
+                logger.warning("a sign-in with OpenID Connect failed: \(PrintableText.escaped("\(error)"))")
+            }
+            throw PageError(
+                "Signing in with your account did not work. Try again, or ask your administrator for a code.",
+                status: error is OpenIDProvider.Refusal ? 403 : 503)
+        }
+        let session = try await request.authenticator.beginSession(
+            account: account, lifetime: settings.session, platform: request.platform)
+        guard let session else {
+            throw PageError("\(account) has no access to these pages. Ask your administrator for it.", status: 403)
+        }
+        let next = cookie.secret?.split(separator: ".").last.flatMap { Base64URL.decoded($0.utf8) } ?? []
+        return .redirect(
+            to: site.ownPage(String(decoding: next, as: UTF8.self)),
+            cookie: request.cookie.header(session, for: settings.session, isSecure: isSecure))
+    }
+
     /// - Parameter next: the page to open afterwards.
-    static func page(next: String, _ version: String) -> WebPage {
-        WebPage(
+    func page(next: String, _ version: String) -> WebPage {
+        let account: HTML? = provider.map {
+            "<a class='button' href='\(address($0.site + Self.accountPath, ["next": next]))'>Use your school or work account</a>"
+        }
+        return WebPage(
             title: "Sign in",
             content: """
-                <form id='sign-in' class='prompt' method='post' action='/sign-in'>\(HTML.hidden(["next": next]))
+                <div id='sign-in' class='prompt stacked'>
                 <h1 class='brand'><img src='/icon.svg?v=\(version)' alt='' width='28' height='28'>GAIA Fleet</h1>
-                <label>Token<input type='password' name='token' autocomplete='current-password' required autofocus></label>
-                <button class='primary'>Sign in</button>
-                <p class='hint'>Paste the token that you were given. An operator can create one for you.</p></form>
+                <form method='post' action='/sign-in'>\(HTML.hidden(["next": next]))
+                <label>Your sign-in code<input name='code' placeholder='XXXX-XXXX-XXXX' autocomplete='off' autocapitalize='characters' \
+                autocorrect='off' spellcheck='false' required autofocus></label><button class='primary'>Sign in</button>
+                <p class='hint'>Your administrator gives you the code. It works once, and this device then remembers you. \
+                If others use this device too, sign out when you leave.</p></form>\(account ?? "")
+                <details><summary>For administrators</summary><form method='post' action='/sign-in'>\(HTML.hidden(["next": next]))
+                <label>Secret<input type='password' name='token' autocomplete='current-password' required></label>
+                <button>Use the secret</button></form></details></div>
                 """)
     }
 }
 
 extension PageRequest {
     var cookie: SessionCookie { SessionCookie(cookies, host: host) }
+
+    /// For a POST request: whether the browser uses HTTPS, to a proxy.
+    fileprivate var isSecure: Bool { origin?.hasPrefix("https://") == true }
+
+    /// Helps to find a lost device in a list. Most iPads call themselves a Macintosh.
+    fileprivate var platform: String {
+        let words = ["iPad", "iPhone", "Android", "CrOS", "Macintosh", "Windows", "Linux"]
+        let word = words.first { agent?.contains($0) == true } ?? ""
+        return ["CrOS": "Chromebook", "Macintosh": "Mac or iPad"][word] ?? word
+    }
 }

@@ -41,7 +41,7 @@ package final class Site: Pages, Service {
 
     package init(
         _ http: HTTPConfiguration, _ settings: PageSettings, parts: [PagePart],
-        privateTypes: [String], logger: Logger
+        privateTypes: [String], provider: OpenIDProvider?, logger: Logger
     ) throws {
         self.privateTypes = privateTypes
         (self.settings, self.parts, self.logger) = (settings, parts, logger)
@@ -70,7 +70,7 @@ package final class Site: Pages, Service {
         pool = OnDemand(idleTime: Self.idleTime + settings.timeout) { [database] in
             PostgresPool(configuration: database, logger: logger)
         }
-        signIn = SignIn(lifetime: settings.session)
+        signIn = SignIn(settings, provider: provider, logger: logger)
     }
 
     package func run() async throws {
@@ -87,12 +87,18 @@ package final class Site: Pages, Service {
             try? await gracefulShutdown()
             group.cancelAll()
         }
+        await signIn.provider?.close()
     }
 
     package func serves(_ path: String) -> Bool {
         // Without pages there is nothing to sign in to.
         guard parts.contains(where: { !$0.routes.isEmpty }) else { return false }
         return needsUser(path) || path == "/sign-in" || path == "/sign-out" || assets[path] != nil
+            || provider(at: path) != nil
+    }
+
+    private func provider(at path: String) -> OpenIDProvider? {
+        path == SignIn.accountPath || path == OpenIDProvider.callbackPath ? signIn.provider : nil
     }
 
     private func needsUser(_ path: String) -> Bool { path == "/" || routes.contains { $0.path == path } }
@@ -120,12 +126,16 @@ package final class Site: Pages, Service {
             }
             user = caller
             return try await answer(
-                request, PageContext(site: self, user: caller, path: request.path, fields: form(Self.formBytesMax)))
+                request,
+                PageContext(
+                    site: self, user: caller, path: request.path, origin: request.origin,
+                    fields: form(Self.formBytesMax)))
         } catch let problem as Problem where problem.status == .unauthorized {
             return .redirect(
                 to: address("/sign-in", ["next": request.isPost ? "" : address(request.path, request.query)]))
         } catch let problem as Problem where !isReading {
-            return PageError(problem).page.response(self, for: user, status: problem.status.code)
+            return PageError(problem, isPlain: user?.has(.view) != true).page.response(
+                self, for: user, status: problem.status.code)
         } catch let error as PageError {
             return error.page.response(self, for: user, status: error.status)
         } catch let error as PostgresError where DatabaseFault.isData(error) {
@@ -134,7 +144,8 @@ package final class Site: Pages, Service {
         } catch let error as PostgresError {
             let advice = request.isPost ? "Check whether the action happened before you repeat it." : "Try again soon."
             var page = PageError(
-                "The database did not answer. \(advice) \(user == nil ? "" : error.description)", status: 503
+                "The database did not answer. \(advice) \(user?.has(.view) == true ? error.description : "")",
+                status: 503
             ).page
             page.refresh = request.isPost ? 0 : 5
             return page.response(self, for: user, status: 503)
@@ -168,11 +179,15 @@ package final class Site: Pages, Service {
             response.isImmutable = request.query["v"] == version
             return response
         }
+        if let provider = provider(at: request.path) { return try await signIn.answer(request, with: provider, self) }
         guard request.isPost else {
-            return SignIn.page(next: ownPage(request.query["next"]), version).response(self, for: nil)
+            return signIn.page(next: ownPage(request.query["next"]), version).response(self, for: nil)
         }
         if request.path == "/sign-out" { return .redirect(to: "/sign-in", cookie: try await signIn.end(request)) }
-        let token = (form["token"] ?? "").filter { !$0.isWhitespace }
+        let token = (form["code"] ?? form["token"] ?? "").filter { !$0.isWhitespace }
+        if let code = SignInCode(typed: token) {
+            return .redirect(to: ownPage(form["next"]), cookie: try await signIn.begin(code, request))
+        }
         let caller = try await signIn.caller(of: token, request)
         _ = try firstPage(of: caller)
         let cookie = try await signIn.begin(caller, token: token, request)

@@ -11,6 +11,8 @@ package struct WebPage {
     package var script: String?
     /// The result of the form that led here.
     package var outcome: (text: String, tone: Tone)?
+    /// A button beside the outcome.
+    package var undo: HTML = ""
 
     /// - Parameters:
     ///   - menu: the path of its entry in the menu.
@@ -27,8 +29,8 @@ package struct WebPage {
             <link rel='stylesheet' href='/pages.css?v=\(site.version)'>
             \(with: script, { "<link id='extension' rel='stylesheet' href='/\($0).css?v=\(site.version)'>" })
             <script type='module' src='/pages.js?v=\(site.version)'></script></head>
-            <body data-events='\(site.eventModule ?? "")'>\(with: user, { header(site, $0) })
-            \(with: outcome, { "<div id='outcome' role='status'>\(HTML.notice($0.tone, "\($0.text, max: 500)"))</div>" })
+            <body data-events='\(site.eventModule ?? "")'\(if: script != nil || user?.has(.view) != true, " data-plain")>\(with: user, { header(site, $0) })
+            \(with: outcome, { "<div id='outcome' role='status'>\(HTML.notice($0.tone, "\($0.text, max: 500)\(undo)"))</div>" })
             <main id='main' data-refresh='\(refresh)' data-age='\(Format.tenths(age))'>\(content)</main>
             \(with: user, Self.footer)<dialog aria-label='Action'></dialog></body></html>
             """
@@ -76,8 +78,14 @@ package struct PageError: Error {
 
     package init(_ text: String, status: Int = 422) { (self.text, self.status) = (text, status) }
 
-    init(_ problem: Problem) {
-        let text = problem.detail.withoutCommand
+    private static let plainTexts = [
+        403: "You have no access to this page. Ask your administrator for it.",
+        429: "Too many pages were opened. Try again later.", 503: "The server has a problem. Try again soon.",
+    ]
+
+    /// - Parameter isPlain: for people who do not run the fleet, and know neither tokens nor grants.
+    init(_ problem: Problem, isPlain: Bool) {
+        let text = (isPlain ? Self.plainTexts[problem.status.code] : nil) ?? problem.detail.withoutCommand
         self.init((text.prefix(1).uppercased() + text.dropFirst()).withFullStop, status: problem.status.code)
     }
 

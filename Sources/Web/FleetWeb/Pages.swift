@@ -27,8 +27,8 @@ package struct PageRequest: Sendable {
     /// The client's, for the log.
     package let address: String
     package let authenticator: Authenticator
-    /// For a POST request: whether the browser uses HTTPS, to a proxy.
-    package let isSecure: Bool
+    /// The headers `Origin`, which only a POST request has, and `User-Agent`.
+    package let origin, agent: String?
     /// What ``Pages/caller(of:)`` has returned or thrown.
     package fileprivate(set) var caller: Result<Caller?, Problem> = .success(nil)
     fileprivate let channel: any Channel
@@ -84,7 +84,7 @@ extension Pages {
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
             cookies: request.headers[values: .cookie], host: request.head.authority,
             address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
-            authenticator: authenticator, isSecure: request.headers[.origin]?.hasPrefix("https://") == true,
+            authenticator: authenticator, origin: request.headers[.origin], agent: request.headers[.userAgent],
             channel: channel)
         do throws(Problem) { head.caller = .success(try await caller(of: head)) } catch {
             head.caller = .failure(error)
@@ -99,12 +99,19 @@ extension Pages {
                     charging: bytes)
                 return try storable(RequestTarget.read(query: String(decoding: body, as: UTF8.self)[...]))
             }
-            return response(with: page)
+            return response(with: page, host: request.head.authority ?? "")
         }
     }
 
-    private func response(with page: PageResponse) -> Response {
+    private func response(with page: PageResponse, host: String) -> Response {
         var headers = securityHeaders
+        // Before Safari 15.4, 'self' does not cover WebSockets.
+        let isPlain =
+            !host.isEmpty && host.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || ".:-".contains($0)) }
+        headers[.contentSecurityPolicy] = """
+            default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; \
+            frame-ancestors 'none'; connect-src 'self'\(isPlain ? " ws://\(host) wss://\(host)" : "")
+            """
         headers[.contentType] = "\(page.type); charset=utf-8"
         headers[.cacheControl] = page.isImmutable ? "max-age=31536000, immutable" : "no-store"
         headers[.location] = page.location
@@ -124,10 +131,6 @@ extension Pages {
 // `!`: both are valid names of headers.
 private let fetchSite = HTTPField.Name("Sec-Fetch-Site")!
 private let securityHeaders: HTTPFields = [
-    .contentSecurityPolicy: """
-    default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
-    base-uri 'none'; frame-ancestors 'none'
-    """,
     .xContentTypeOptions: "nosniff", HTTPField.Name("Referrer-Policy")!: "same-origin",
 ]
 

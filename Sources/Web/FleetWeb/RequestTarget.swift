@@ -78,3 +78,21 @@ package struct RequestTarget: Sendable, Equatable {
         return number
     }
 }
+
+/// Writes a query, or the body of a form.
+package enum FormEncoding {
+    /// Empty values are left out.
+    package static func text(of fields: [String: String]) -> String {
+        fields.filter { !$0.value.isEmpty }.map { "\(encoded($0.key))=\(encoded($0.value))" }.sorted().joined(
+            separator: "&")
+    }
+
+    static func encoded(_ text: String) -> String {
+        text.utf8.map { byte -> String in
+            switch Unicode.Scalar(byte) {
+            case "a"..."z", "A"..."Z", "0"..."9", "-", ".", "_", "/": String(Unicode.Scalar(byte))
+            default: (byte < 16 ? "%0" : "%") + String(byte, radix: 16, uppercase: true)
+            }
+        }.joined()
+    }
+}

@@ -222,11 +222,13 @@ extension Request {
     }
 }
 
-/// Keeps the requests of hundreds of workers from filling the log during an outage.
-private final class OncePerSecond: Sendable {
+/// Keeps the requests of hundreds of clients from filling the log during an outage.
+package final class OncePerSecond: Sendable {
     private let nextAt = Mutex(ContinuousClock.now)
 
-    func allows() -> Bool {
+    package init() {}
+
+    package func allows() -> Bool {
         nextAt.withLock { nextAt in
             guard nextAt <= .now else { return false }
             nextAt = .now + .seconds(1)

@@ -60,7 +60,9 @@ struct FramePageTests {
                     try await visitor.open(path, showing: text)
                     var backgrounds: Set<String> = []
                     for scheme in ["light", "dark"] {
-                        try await visitor.value("document.documentElement.style.colorScheme = '\(scheme)'")
+                        _ = try await visitor.tab.session.call(
+                            "Emulation.setEmulatedMedia",
+                            ["features": [["name": "prefers-color-scheme", "value": scheme]]])
                         backgrounds.insert(try await visitor.value("getComputedStyle(document.body).backgroundColor"))
                         #expect(try await visitor.value(flaws) == "", "\(path), \(scheme)")
                     }

@@ -44,7 +44,10 @@ struct AlertTests {
             #expect(try await school.alerts() == ["ada,open", "ben,queued", "cy,queued"])
             try await school.answer("ada", "helped")
             try await school.record(school.events(.help, "ada", ago: -1))
-            #expect(try await school.alerts() == ["ada,helped", "ada,queued", "ben,queued", "cy,open"])
+            #expect(try await school.alerts() == ["ada,helped", "ada,open", "ben,queued", "cy,open"])
+            // As if it were a guess: a request for help is never queued.
+            try await school.run(
+                "update usability.alert set state = 'queued', reasons = '[]' where has_asked and state = 'open'")
             try await school.record(school.events(.correct, "cy", ago: -1, in: "8a"))
             #expect(try await school.alerts() == ["ada,helped", "ada,queued", "ben,open", "cy,ended"])
         }
@@ -134,6 +137,42 @@ struct AlertTests {
             #expect(try await school.alerts() == ["ada,false_alarm"])
             try await school.record(school.events(.error, "ada", times: 2, ago: -2))
             #expect(try await school.alerts() == ["ada,false_alarm", "ada,open"])
+        }
+    }
+
+    @Test(
+        "Undo restores the alert and the learner, unless there is a newer alert", arguments: ["helped", "false_alarm"])
+    func undo(answer: String) async throws {
+        try await TestSchool.use { school in
+            let everything = "select * from usability.member, usability.alert"
+            try await school.record(school.events(.error, "ada", times: 6))
+            let before = try await school.rows(everything)
+            try await school.answer("ada", answer)
+            #expect(try await [school.answer("ada", "undo"), school.answer("ada", "undo")] == [true, false])
+            #expect(try await school.rows(everything) == before)
+
+            try await school.answer("ada", answer)
+            try await school.record(school.events(.help, "ada", ago: -1))
+            try await school.run("select usability.answer_alert(1, 'undo', 'kim')")
+            #expect(try await school.alerts() == ["ada,ended", "ada,open"])
+            try await school.answer("ada", "false_alarm")
+            #expect(try await school.rows("select threshold_raise, helped_at from usability.member") == ["0,"])
+        }
+    }
+
+    @Test("An item has the title that the learner saw, or else that of most others, and it is erased with the learner")
+    func titles() async throws {
+        try await TestSchool.use { school in
+            for (learner, title, ago) in [("ada", "new", 0), ("ada", "old", 9), ("ben", "new", 0), ("cy", "forged", 0)]
+            {
+                var events = school.events(.attempt, learner, times: 2, ago: Int64(ago))
+                for index in events.indices { events[index].title = title }
+                try await school.record(events)
+            }
+            let query = "select usability.question('7b', 'fractions', '5', l) from unnest(array['ada', 'cy', null]) l"
+            #expect(try await school.rows(query) == ["new", "forged", "new"])
+            _ = try await school.store.forget("cy")
+            #expect(try await school.rows(query) == ["new", "new", "new"])
         }
     }
 

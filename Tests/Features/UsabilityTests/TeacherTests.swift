@@ -15,6 +15,17 @@ import WebTestKit
 struct TeacherTests {
     private static let hostile = "'\"><script>alert(1)</script><img src=x>\u{202E}שלום"
 
+    /// Takes from Chromium what Safari 15.0 does not have.
+    private static let oldSafari = """
+        for (const [owner, names] of [
+          [Map, "groupBy"], [Object, "groupBy hasOwn"], [AbortSignal, "any timeout"], [Promise, "withResolvers"],
+          [Array.prototype, "at findLast toSorted toReversed"], [window, "reportError structuredClone"],
+          [HTMLFormElement.prototype, "requestSubmit"], [SubmitEvent.prototype, "submitter"],
+          [HTMLDialogElement.prototype, "showModal close open"],
+        ]) for (const name of names.split(" ")) delete owner[name];
+        window.FormData = class extends FormData { constructor(form) { super(form); } };
+        """
+
     /// The teacher kim has the class 7b, and lee has 8a.
     private struct School {
         let web: HTTPFleet
@@ -40,6 +51,7 @@ struct TeacherTests {
                 kind, id: UUID().uuidString, at: Date(), classID: classID, learner: learner, lesson: hostile, item: item
             )
             (event.name, event.answer) = (learner + hostile, hostile)
+            event.title = "Sum \(item)" + hostile
             #expect(try await store.record(RecordParameters(app: "test", events: [event])).stored == 1)
         }
     }
@@ -55,7 +67,8 @@ struct TeacherTests {
 
             let fleet = [
                 "/jobs", "/job", "/job.json", "/failures", "/failure", "/messages", "/workers", "/types", "/enqueue",
-                "/schedules", "/limits", "/locks", "/activity", "/services", "/routes", "/tokens", "/lessons",
+                "/schedules", "/limits", "/locks", "/activity", "/services", "/routes", "/tokens", "/devices",
+                "/lessons",
                 "/action",
             ]
             for path in fleet {
@@ -73,7 +86,7 @@ struct TeacherTests {
                 }
             }
             #expect(try await lee.get("/learner?class=8a&id=mina").status == 404)
-            #expect(try await lee.get("/class?id=7b").text.contains("lacks the grant class:7b"))
+            #expect(try await lee.get("/class?id=7b").text.contains("You have no access"))
             #expect(try await !lee.get("/classes").text.contains("id=7b"))
             #expect(try await viewer.get("/classes").status == 403)
             try await store.pool.script(
@@ -92,7 +105,7 @@ struct TeacherTests {
                 (ada, "acknowledged", "acknowledged"), (kim, "helped", "helped"), (kim, "false_alarm", "stale"),
             ] {
                 let response = try await client.post("/answer", "alert=1&answer=\(answer)")
-                #expect(response.header("Location") == "/class?id=7b&answered=\(outcome)")
+                #expect(response.header("Location") == "/class?id=7b&answered=\(outcome)&alert=1")
             }
             #expect(try await store.actions(atMost: 10).count == 1)
 
@@ -158,30 +171,52 @@ struct TeacherTests {
             let (kim, viewer) = try await (school.client("kim", "class:7b"), school.client("bo", "view"))
             #expect(try await kim.get("/").header("Location") == "/class?id=7b")
             #expect(try await kim.get("/class?id=7b").status == 200)
-            #expect(try await kim.get("/classroom.js").status == 200)
+            for path in ["/pages.css", "/classroom.css"] {
+                let sheet = try await kim.get(path)
+                #expect(
+                    sheet.status == 200 && !sheet.text.contains(/light-dark|color-mix|width [<>]|@container|&/),
+                    "Safari 15")
+            }
             #expect(try await viewer.get("/").header("Location") == "/lessons")
             let page = try await viewer.get("/services")
             #expect(page.status == 200 && !page.text.contains("href='/jobs'"))
         }
     }
 
-    @Test("A class shows queued alerts, those in the teacher's other classes, and its items in natural order")
+    @Test(
+        "A class shows queued alerts, those in the teacher's other classes, its hard questions, and requests for help first"
+    )
     func counts() async throws {
         try await School.use { school in
             try await school.store.setClass("9c", teacher: "kim", alertsMax: 1)
             try await school.record(.help, "ben", in: "9c")
-            try await school.record(.help, "mina", item: "10")
+            for _ in 1...9 { try await school.record(.error, "mina", item: "10") }
             try await school.record(.correct, "rosa", item: "9")
             try await school.record(.help, "zoe", in: "orphans")
             let kim = try await school.client("kim", "class:7b", "class:9c")
             #expect(try await kim.get("/").header("Location") == "/classes")
             let page = try await kim.get("/class?id=7b").text
             #expect(
-                page.contains("1 more queued") && page.contains("1 waiting in <bdi>9c") && !page.contains("<article"))
-            #expect(page.contains("<ol class='heat'><li data-level='0'><span><bdi>9<"))
+                page.contains("1 more waiting") && page.contains("1 waiting in <bdi>9c") && !page.contains("<article"))
+            #expect(page.contains("<li data-level='1'><b><bdi>Sum 10") && page.ranges(of: "data-level").count == 1)
             let list = try await school.client("ada", "*").get("/classes").text
             let first = list.split(separator: "<tr>")[2]
-            #expect(first.contains("no teacher<") && first.contains("1 escalated"))
+            #expect(first.contains("no teacher<") && first.contains("1 waiting too long"))
+
+            try await school.web.fleet.store.pool.script(
+                "update usability.alert set state = 'escalated' where class = '7b'")
+            for _ in 1...9 { try await school.record(.error, "tom") }
+            try await school.web.fleet.store.pool.script(
+                "update usability.alert set score = 1; select usability.take_snapshots()")
+            try await school.record(.help, "tom")
+            let later = try await kim.get("/class?id=7b").text
+            #expect(later.matches(of: /data-learner='(\w+)/).map { String($0.1) } == ["tom", "mina"])
+            #expect(later.matches(of: /id='learner-(\w+)/).map { String($0.1) } == ["mina", "rosa", "tom"])
+            let views = ["7b", "8a", "7b&view=history", "7b&view=earlier"].map { "/class?id=" + $0 }
+            for path in views + ["/sign-in", "/classes", "/learner?class=7b&id=tom"] {
+                let text = try await kim.get(path).text.replacing(/<[^>]*>/, with: " ").lowercased()
+                #expect(!text.contains(/token|grant|escalat|snapshot|event|item|queue|%/), "\(text)")
+            }
         }
     }
 
@@ -192,6 +227,10 @@ struct TeacherTests {
             let token = try await school.web.addToken("kim", "class:7b")
             try await Visitor.use("http://127.0.0.1:\(link.port)", token: token, home: "No alerts right now") {
                 visitor in
+                _ = try await visitor.tab.session.call(
+                    "Page.addScriptToEvaluateOnNewDocument", ["source": Self.oldSafari])
+                try await visitor.open("/class?id=7b", showing: "No alerts right now")
+                try await visitor.sees("Up to date", in: "#connection")
                 try await feed(visitor, school, link)
                 try await otherPages(visitor, school)
             }
@@ -213,7 +252,7 @@ struct TeacherTests {
             new MutationObserver(() => [...$('#feed').children].forEach((card) => cards.add(card))).observe($('#feed'), {childList: true})
             """)
         try await school.record(.help, "mina")
-        try await visitor.sees("is very likely struggling", in: "#announcement")
+        try await visitor.sees(": asked for help", in: "#announcement")
         try await visitor.click("I am on it")
         try await visitor.sees("kim is on it")
         try await visitor.value("$('details').open = true, $('[name=note]').focus()")
@@ -233,7 +272,7 @@ struct TeacherTests {
         link.set(FaultyLink.Impairment())
         _ = link.reset()
         try await shows("rosa,zoe,mina")
-        #expect(try await visitor.value("[cards.size, $('#learners').lastChild.id]") == "4,learner-mina")
+        #expect(try await visitor.value("[cards.size, $('#learners').lastChild.id]") == "4,learner-zoe")
 
         try await visitor.fill("note", "a late note")
         try await school.record(.correct, "rosa", item: Self.hostile)
@@ -243,6 +282,14 @@ struct TeacherTests {
         try await visitor.sees("Nothing was saved", in: "#outcome")
         try await visitor.click("Helped")
         try await shows("zoe,mina")
+        try await visitor.click("No help needed")
+        try await shows("mina")
+        try await visitor.sees("false alarm", in: "#outcome")
+        try await visitor.click("Undo")
+        try await shows("zoe,mina")
+        try await visitor.fill("note", String(repeating: "x", count: 501))
+        try await visitor.dismiss(after: "Helped", "Shorten it")
+        try await visitor.wait("!$('dialog[open]')")
     }
 
     private func otherPages(_ visitor: Visitor, _ school: School) async throws {

@@ -5,6 +5,7 @@ import FleetModel
 import FleetStack
 import FleetStore
 import FleetTestKit
+import FleetWeb
 import Foundation
 import SessionsFeature
 import TestSupport
@@ -196,6 +197,9 @@ private struct Bench {
             try await fleet.store.put(
                 CronSchedule(name: "shown", expression: CronExpression("@yearly"), type: "gaia.noop.v1", payload: "{}"))
             return "shown"
+        case "NAME" where command.hasPrefix("gaia token device"):
+            try await fleet.store.addToken("kim", secret: "a secret", grants: [.view])
+            return "kim"
         case "NAME": return "nightly"
         case "JOB" where command.hasPrefix("gaia job signal"): return try await waitingJob()
         case "JOB": return command.hasPrefix("gaia job cancel") ? try await waitingJob() : try await discardedJob()

@@ -24,6 +24,7 @@ extension DashboardPages {
             let quota: HTML? = token.quota.map { "<div>\(Int(token.requestsToday)) of \(Int($0)) requests today</div>" }
             let expiry: HTML = token.expiresAt == nil ? "never" : .time(token.expiresAt?.iso8601)
             let rotate = canRotate(as: own) ? button("Rotate", "rotate token", name) : ""
+            let devices: HTML = "<a class='button' href='\(address("/devices", ["name": token.name]))'>Devices</a>"
             let replace =
                 canRotate(as: own) ? button("Replace", "rotate token", ["token": token.name, "now": "yes"]) : ""
             return [
@@ -31,7 +32,7 @@ extension DashboardPages {
                 "\(token.grants.map(\.description).joined(separator: ", "), max: 400)",
                 "\(rate ?? "")\(quota ?? "")", .time(token.createdAt.iso8601),
                 "\(if: isExpired, "\(HTML.badge("expired", .warning)) ")\(expiry)",
-                "\(rotate)\(replace)\(if: canRemove(token), button("Remove", "remove token", name))",
+                "\(devices)\(rotate)\(replace)\(if: canRemove(token), button("Remove", "remove token", name))",
             ]
         }
         let last = found.count > shown.count ? shown.last : nil
@@ -45,6 +46,27 @@ extension DashboardPages {
                 \(with: next, { "<footer><a class='button' rel='next' href='\($0)'>More</a></footer>" })</section>
                 \(if: own != nil, tokenForm)\(HTML.section("Revoke the JWTs of a user", revoke))
                 """)
+    }
+
+    func devicesPage() async throws -> WebPage {
+        let token = try await namedToken("name")
+        let devices = try await store.devices(of: token.name)
+        let table = HTML.table(
+            ["Device", "Kind", "#Since", "#Expires", ""], devices, empty: "No browser is signed in."
+        ) { device in
+            [
+                "<code>\(device.id)</code>", "\(device.kind)", .time(device.createdAt.iso8601),
+                .time(device.expiresAt.iso8601),
+                canRemove(token) ? button("Remove", "remove device", ["token": token.name, "device": device.id]) : "",
+            ]
+        }
+        let add: HTML =
+            canRotate(as: try await ownToken())
+            ? button("Create a sign-in code", "add device", ["token": token.name], isPrimary: true)
+            : "<span class='hint'>An admin can create a sign-in code.</span>"
+        return WebPage(
+            title: "Devices", menu: "/tokens", refresh: 5,
+            content: "<header><h1>Devices of \(token.name, max: 200)</h1>\(add)</header><section>\(table)</section>")
     }
 
     private var tokenForm: HTML {
@@ -74,8 +96,8 @@ extension DashboardPages {
 
     private func canRemove(_ token: StoredToken) -> Bool { user.has(.all) || !token.grants.contains(.all) }
 
-    private func namedToken() async throws -> StoredToken {
-        if let token = try await store.tokens(named: self["token"]).first { return token }
+    private func namedToken(_ field: String = "token") async throws -> StoredToken {
+        if let token = try await store.tokens(named: self[field]).first { return token }
         throw PageError("There is no such token. It may have been removed.", status: 404)
     }
 
@@ -127,10 +149,38 @@ extension DashboardPages {
         }
     }
 
-    func rotateToken() async throws -> Action {
+    private func requireAdmin() async throws {
         guard canRotate(as: try await ownToken()) else {
             throw PageError("Only an admin token without an expiry, a rate and a quota can do this.", status: 403)
         }
+    }
+
+    func addDevice() async throws -> Action {
+        try await requireAdmin()
+        let (token, code) = (try await namedToken(), SignInCode())
+        var action = Action(target: token.name, question: nil) {
+            guard try await store.addCode(code, for: token.name) else {
+                throw PageError("This token has expired, so nobody can sign in with it.", status: 409)
+            }
+            return "The code signs in one browser, within \(SignInCode.lifetime)."
+        }
+        action.secret = code.text
+        if let site = settings.url ?? context.origin {
+            action.picture = QRCode(code.link(at: site))?.picture ?? "<p class='hint'>\(QRCode.advice)</p>"
+        }
+        return action
+    }
+
+    func removeDevice() async throws -> Action {
+        let token = try await namedToken()
+        guard canRemove(token) else { throw PageError("Only an admin can remove an admin's device.", status: 403) }
+        return Action(target: token.name, question: "Sign this device out?") {
+            try await store.removeDevice(self["device"], of: token.name) ? "The device was removed." : nil
+        }
+    }
+
+    func rotateToken() async throws -> Action {
+        try await requireAdmin()
         let (token, secret, isUrgent) = (try await namedToken(), AccessSecret.random(), self["now"] == "yes")
         let effect = "The old secret and its sign-ins end \(isUrgent ? "now" : "within an hour")."
         var action = Action(target: token.name, question: "Give this token a new secret? \(effect)") {

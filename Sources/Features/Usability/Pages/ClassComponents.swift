@@ -22,7 +22,7 @@ extension Classroom {
     }
 
     func heading(view: String) -> HTML {
-        let tabs: [HTML] = [("", "Now"), ("history", "History"), ("earlier", "Snapshots")].map { name, title in
+        let tabs: [HTML] = [("", "Now"), ("history", "History"), ("earlier", "Look back")].map { name, title in
             "<a href='\(link(["view": name]))'\(if: name == view, " aria-current='page'")>\(title)</a>"
         }
         return """
@@ -34,11 +34,11 @@ extension Classroom {
     var notices: HTML {
         let slow: HTML =
             isFleetSlow
-            ? "Events arrive late, so alerts can be late too."
+            ? "Answers reach this page late, so alerts can be late too."
             : "The app is slow for \(delayedCount) of \(presentCount) learners. Their pace does not count as struggling."
         return """
             \(if: isFleetSlow || delayedCount > 0, .notice(.warning, "<b>System slow.</b> \(slow)"))\
-            \(if: teacher == nil, .notice(.warning, "<b>No teacher.</b> The alerts of this class escalate at once."))
+            \(if: teacher == nil, .notice(.warning, "<b>No teacher.</b> Ask your administrator to name a teacher for this class."))
             """
     }
 
@@ -49,9 +49,9 @@ extension Classroom {
             "<a class='more' href='\(address("/class", ["id": $0.id]))'>\($0.waiting) waiting in \($0.title, max: 100)</a>"
         }
         let more = queuedCount + max(0, activeCount - alerts.count)
-        let queued: HTML = "<p class='more'>\(more) more queued. Answer an open alert to see the next.</p>"
+        let queued: HTML = "<p class='more'>\(more) more waiting. Answer a card to see the next.</p>"
         return .section(
-            "Who needs help", aside: "not yet helped first",
+            "Who needs help",
             """
             <div id='feed' data-class='\(id)'>\(for: alerts, card)</div>\
             \(if: more == 0, "<p class='empty'>No alerts right now.</p>")\(if: more > 0, queued)\(for: others, { $0 })
@@ -59,15 +59,19 @@ extension Classroom {
     }
 
     private func card(_ alert: Alert) -> HTML {
+        let verdict = alert.hasAsked ? "asked for help" : "\(Detector.certainty(of: alert.score)) struggling"
+        let reasons = alert.reasons.filter { $0 != verdict }
         let tone = alert.state == "acknowledged" ? "active" : "struggling"
         return """
             <article id='alert-\(String(alert.id))' class='\(tone)' data-alert='\(String(alert.id))' data-learner='\(alert.learner)'>\
             <header><h3><a href='\(link(learner: alert.learner))'>\(alert.name, max: 100)</a></h3>\
-            <span class='badge'>\(Detector.certainty(of: alert.score)) struggling</span></header>\
-            <p class='hint'>for \(age(alert.createdAt))\(HTML.item(alert.item)) · \
+            <span class='badge'>\(verdict)</span></header>\
+            \(with: alert.question, { "<p class='question'>\($0, max: 800)</p>" })\
+            <p class='hint'>for \(age(alert.createdAt)) · \
             \(if: alert.state != "open", "<b>\(alert.status)</b> · ")\(help(alert.helpedAt) ?? "not yet helped")</p>\
-            <details><summary><span>\(for: alert.reasons, { "<span>\($0)</span>" })</span><small>More</small></summary>\
-            \(alert.evidence.isEmpty ? "<p class='hint'>The events are on the learner’s page.</p>" : alert.events)</details>\
+            <details><summary><small>More</small>\(for: reasons, { "<span>\($0)</span>" })</summary>\
+            \(alert.evidence.isEmpty ? "<p class='hint'>Tap the name to see what happened.</p>" : alert.events)\
+            \(alert.dismissal(back: nil))</details>\
             \(alert.buttons(back: nil))</article>
             """
     }
@@ -82,16 +86,16 @@ extension Classroom {
         let snapshot = link(["view": "earlier", "at": String(alert.createdAt.seconds + 10)])
         let answer: HTML = """
             <details aria-label='Answer'><summary>\(alert.state == "ended" ? "Add a note" : "Answer")</summary>\
-            \(alert.buttons(back: back))</details>
+            \(alert.buttons(back: back))\(alert.dismissal(back: back))</details>
             """
         return """
             <li id='entry-\(String(alert.id))'><header><h3><a href='\(link(learner: alert.learner))'>\(alert.name, max: 100)</a></h3>\
             <a href='\(snapshot)'>\(HTML.clock(alert.createdAt.iso8601))</a></header>\
-            <p class='hint'>\(alert.reasons.joined(separator: " · "))\(HTML.item(alert.item))</p>\
+            <p class='hint'>\(alert.reasons.joined(separator: " · "))\(HTML.question(alert.question))</p>\
             <p>\(alert.status) \(outcomes[alert.outcome ?? ""] ?? "")</p>\
             \(with: alert.intervention, { "<blockquote>\($0, max: 2_500)</blockquote>" })\
-            \(if: !alert.evidence.isEmpty, "<details><summary>Events</summary>\(alert.events)</details>")\
-            \(if: alert.state != "helped" && alert.state != "false_alarm", answer)</li>
+            \(if: !alert.evidence.isEmpty, "<details><summary>What happened</summary>\(alert.events)</details>")\
+            \(alert.state == "helped" || alert.state == "false_alarm" ? HTML.undo(alert.id, back: back) : answer)</li>
             """
     }
 
@@ -101,11 +105,10 @@ extension Classroom {
         let counts = LearnerState.allCases.map { state in (state, learners.count { $0.state == state }) }
         return .section(
             "Learners",
-            aside:
-                "\(for: counts.filter { $0.1 > 0 }, { "<span class='state \($0.0.rawValue)'>\($0.1) \($0.0.word)</span>" })",
             """
             <div id='learners'>\(for: learners, tile)</div>\
-            \(if: total == 0, "<p class='empty'>Learners appear with their first event.</p>")\
+            <p class='counts hint'>\(for: counts.filter { $0.1 > 0 }, { "<span class='state \($0.0.rawValue)'>\($0.1) \($0.0.word)</span>" })</p>\
+            \(if: total == 0, "<p class='empty'>Learners appear when they start to work.</p>")\
             \(if: total > learners.count, "<p class='hint'>\(total - learners.count) more are not shown.</p>")
             """)
     }
@@ -113,24 +116,23 @@ extension Classroom {
     private func tile(_ learner: Learner) -> HTML {
         """
         <a id='learner-\(learner.id)' class='\(learner.state.rawValue)' href='\(link(learner: learner.id))'>\
-        <b>\(learner.name, max: 100)</b><span class='state'>\(learner.state.word)</span>\
-        <small>\(age(learner.since))\(HTML.item(learner.item))</small>\(with: help(learner.helpedAt), { "<small>\($0)</small>" })</a>
+        <b>\(learner.name, max: 100)</b><span class='state'>\(learner.word)</span>\
+        <small>\(learner.question ?? "", max: 100)</small><small>\(help(learner.helpedAt) ?? "for \(age(learner.since))")</small></a>
         """
     }
 
     var heatMap: HTML {
         let lessons = Dictionary(grouping: heat, by: \.lesson).sorted { Format.precedes($0.key, $1.key) }
-        let maps: [HTML] = lessons.map { lesson, unsorted in
-            let items = unsorted.sorted { Format.precedes($0.item, $1.item) }
-            let hardest = items.filter { $0.struggled > 0 }.max { $0.struggled < $1.struggled }
+        let maps: [HTML] = lessons.map { lesson, items in
+            let hard = items.filter { $0.struggled > 0 }
             return """
-                <p><b>\(lesson, max: 200)</b>\(with: hardest, { "\(HTML.item($0.item)) held up \($0.struggled) of \($0.learners)" })</p>\
-                <ol class='heat'>\(for: items, { $0.cell })</ol>
+                <p><b>\(lesson, max: 200)</b></p><ol class='heat'>\(for: hard, { $0.cell })</ol>\
+                \(if: hard.count < items.count, "<p class='hint'>Nobody has struggled with \(hard.isEmpty ? "a question so far" : "the other questions").</p>")
                 """
         }
         return .section(
-            "Where the class struggles", aside: "share of learners on each item",
-            "\(for: maps, { $0 })\(if: maps.isEmpty, "<p class='empty'>Items appear with their first answer.</p>")")
+            "The hardest questions",
+            "\(for: maps, { $0 })\(if: maps.isEmpty, "<p class='empty'>Nobody has answered a question yet.</p>")")
     }
 
     var satisfaction: HTML {
@@ -154,7 +156,7 @@ extension Classroom {
         }
         let lines = (marks + events.map { (at: $0.at, line: $0.line) }).sorted { $0.at > $1.at }
         return .section(
-            "Timeline", aside: "the latest events first", "<ol class='events'>\(for: lines, { $0.line })</ol>")
+            "Timeline", aside: "the latest first", "<ol class='events'>\(for: lines, { $0.line })</ol>")
     }
 }
 
@@ -163,13 +165,24 @@ extension Classroom.Alert {
         switch state {
         case "acknowledged": "\(teacher ?? "", max: 100) is on it"
         case "helped": "helped by \(teacher ?? "", max: 100)"
-        case "false_alarm": "not struggling, says \(teacher ?? "", max: 100)"
-        default: "\(state)"
+        case "false_alarm": "\(hasAsked ? "no help needed" : "not struggling"), says \(teacher ?? "", max: 100)"
+        case "escalated": "still waiting"
+        case "ended": "over"
+        default: "waiting"
         }
     }
 
     fileprivate var events: HTML {
         "\(for: evidence, { "<h4>\($0.text)</h4><ol class='events'>\(for: $0.events, { $0.line })</ol>" })"
+    }
+
+    /// It changes the learner's threshold, so it is folded away, where no tap for another answer can hit it.
+    fileprivate func dismissal(back: String?) -> HTML {
+        """
+        <form class='dismissal' method='post' action='/answer'>\(HTML.hidden(["alert": String(id), "back": back].compactMapValues { $0 }))\
+        <button name='answer' value='false_alarm'>\(hasAsked ? "No help needed" : "Not struggling")</button>\
+        \(if: !hasAsked, "<small>You will get fewer alerts about this learner.</small>")</form>
+        """
     }
 
     /// Two forms, so that Enter in the note means "Helped".
@@ -184,7 +197,6 @@ extension Classroom.Alert {
         return """
             <div class='answers'>\(if: isWaiting, acknowledge)<form id='close-\(String(id))' method='post' action='/answer'>\(fields)\
             <button\(if: !isWaiting, " class='primary'") name='answer' value='helped'>Helped</button>\
-            <button name='answer' value='false_alarm'>Not struggling</button>\
             <input name='note' maxlength='\(Classroom.noteLengthMax)' autocomplete='off' aria-label='Note' \
             placeholder='What did you do? (optional)'></form></div>
             """
@@ -195,14 +207,15 @@ extension Classroom.Event {
     private static let words: [String: (String, Tone)] = [
         "correct": ("right answer", .good), "error": ("wrong answer", .bad), "hint": ("opened a hint", .note),
         "undo": ("undid a step", .note), "click": ("clicked", .note), "help": ("asked for help", .warning),
-        "leave": ("left", .note), "finish": ("finished", .good),
+        "leave": ("left", .note), "finish": ("finished", .good), "attempt": ("worked on a question", .note),
+        "idle": ("paused", .note),
     ]
 
     fileprivate var line: HTML {
         let (word, tone) = Self.words[kind] ?? (kind, .note)
         return """
             <li>\(HTML.clock(at))<span class='state \(tone.rawValue)'>\(word)\(with: answer ?? target, { " <code>\($0, max: 80)</code>" })\
-            <span class='hint'>\(HTML.item(item))\(with: durationMs, { " · \(Format.span(Double($0) / 1_000))" })</span></span></li>
+            <span class='hint'>\(HTML.question(question))\(with: durationMs, { " · \(Format.span(Double($0) / 1_000))" })</span></span></li>
             """
     }
 }
@@ -213,7 +226,7 @@ extension Classroom.Heat {
         // One learner alone says little about an item.
         let level = min(struggled, percent >= 30 ? 3 : percent >= 15 ? 2 : 1)
         return
-            "<li data-level='\(level)'><span>\(item, max: 60)</span><b>\(percent)%</b><small>\(struggled) of \(learners)</small></li>"
+            "<li data-level='\(level)'><b>\(question, max: 800)</b><small>\(struggled) of \(learners) struggled</small></li>"
     }
 }
 
@@ -223,10 +236,20 @@ extension HTML {
         "<time data-clock datetime='\(time)'>\(time)</time>"
     }
 
-    /// An item at the end of a line. A number needs the word before it; a name does not.
-    fileprivate static func item(_ item: String?) -> HTML {
-        "\(with: item, { " · \(if: $0.first?.isNumber == true, "item ")\($0, max: 60)" })"
+    /// At the end of a line.
+    fileprivate static func question(_ text: String?) -> HTML { "\(with: text, { " · \($0, max: 120)" })" }
+
+    /// - Parameter back: the page to open afterwards; nil for the class.
+    static func undo(_ alert: Int64, back: String?) -> HTML {
+        """
+        <form method='post' action='/answer'>\(hidden(["alert": String(alert), "back": back].compactMapValues { $0 }))\
+        <button name='answer' value='undo'>Undo</button></form>
+        """
     }
+}
+
+extension Classroom.Learner {
+    var word: String { hasAsked && state == .struggling ? "asked for help" : state.word }
 }
 
 extension LearnerState {

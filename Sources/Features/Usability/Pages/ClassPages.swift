@@ -9,8 +9,8 @@ struct ClassPages: PageBuilder {
     /// What a page says after an answer. The address has only the key.
     private static let answerOutcomes = [
         "acknowledged": "You are on it.", "helped": "Saved as helped.",
-        "false_alarm": "Saved as not struggling. This learner's next alert needs more evidence.",
-        "stale": "Nothing was saved, because this alert was already answered or has ended.",
+        "false_alarm": "Saved as a false alarm.", "undo": "Your answer was taken back.",
+        "stale": "Nothing was saved, because this alert has changed in the meantime.",
     ]
 
     static var part: PagePart {
@@ -22,6 +22,10 @@ struct ClassPages: PageBuilder {
                 var page = try await build(Self(context: context))
                 let answer = context["answered"]
                 page.outcome = answerOutcomes[answer].map { ($0, answer == "stale" ? .warning : .good) }
+                if ["helped", "false_alarm"].contains(answer), let alert = Int64(context["alert"]) {
+                    let query = context.fields.filter { $0.key != "answered" && $0.key != "alert" }
+                    page.undo = .undo(alert, back: address(path, query))
+                }
                 page.script = "classroom"
                 return page
             }
@@ -63,7 +67,7 @@ struct ClassPages: PageBuilder {
 
     func classesPage() async throws -> WebPage {
         let (entries, total) = try await classrooms.list(matching: self["name"], atMost: Self.classesMax)
-        let advice: HTML = "The first event of a class creates it."
+        let advice: HTML = "A class appears when its learners start to work."
         let table = HTML.table(
             ["Class", "Teacher", "#Here", "#Struggling", "Alerts"], entries, empty: "No classes found. \(advice)"
         ) { entry in
@@ -74,7 +78,7 @@ struct ClassPages: PageBuilder {
                 "\(entry.present)",
                 "\(entry.struggling)",
                 """
-                \(if: entry.escalated > 0, .badge("\(entry.escalated) escalated", .bad)) \
+                \(if: entry.escalated > 0, .badge("\(entry.escalated) waiting too long", .bad)) \
                 \(if: waiting > 0, .badge("\(waiting) waiting", .warning))\(if: entry.waiting == 0, "none")
                 """,
             ]
@@ -94,7 +98,7 @@ struct ClassPages: PageBuilder {
             title: room.title, menu: "/classes", refresh: 5,
             content: """
                 \(room.heading(view: ""))<div class='split'>\(room.feed)\
-                <div>\(room.notices)\(room.grid(of: room.learnerCount))\(room.heatMap)</div></div>
+                <div>\(room.grid(of: room.learnerCount))\(room.notices)\(room.heatMap)</div></div>
                 """)
     }
 
@@ -131,7 +135,7 @@ struct ClassPages: PageBuilder {
             \(room.grid(of: room.learners.count))\(room.heatMap)
             """
         let none: HTML =
-            "<p class='empty'>There is no snapshot. One is taken every 10 seconds while learners are here.</p>"
+            "<p class='empty'>Once learners have worked, you can see here how the class was doing earlier.</p>"
         return WebPage(
             title: room.title, menu: "/classes",
             content: "\(room.heading(view: "earlier"))\(room.learners.isEmpty ? none : snapshot)")
@@ -150,7 +154,7 @@ struct ClassPages: PageBuilder {
             title: room.title, menu: "/classes", refresh: 5,
             content: """
                 <header><div><h1>\(learner.name, max: 200)</h1><span class='badge \(learner.state.rawValue)'>\
-                \(learner.state.word) for \(room.age(learner.since))</span></div>\
+                \(learner.word) · for \(room.age(learner.since))</span></div>\
                 <a class='button' href='\(room.link([:]))'>Back to the class</a></header>\
                 <div class='split even'>\(HTML.section("Latest alerts", alerts))\(room.timeline)</div>
                 """)
@@ -166,6 +170,8 @@ struct ClassPages: PageBuilder {
         else { throw PageError("You have no such alert. Reload the page.", status: 404) }
         let next = site.ownPage(fields["back"] ?? address("/class", ["id": result.classID]))
         return .redirect(
-            to: "\(next)\(next.contains("?") ? "&" : "?")answered=\(result.isChanged ? self["answer"] : "stale")")
+            to:
+                "\(next)\(next.contains("?") ? "&" : "?")answered=\(result.isChanged ? self["answer"] : "stale")&alert=\(id)"
+        )
     }
 }

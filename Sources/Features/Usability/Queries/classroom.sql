@@ -61,7 +61,7 @@ limit 10;
 -- $1 class, $2 learner
 select coalesce(json_agg(e order by at desc), '[]')::text
 from (
-    select at, kind, item, answer, target, duration_ms
+    select at, kind, usability.question($1, lesson, item, $2), answer, target, duration_ms
     from usability.event
     where learner = $2 and class = $1
       and at > (select active_at - interval '7 days' from usability.member where class = $1 and learner = $2)
@@ -72,34 +72,36 @@ from (
 -- The alerts that a teacher can answer, the most urgent first. The limit has room for the highest alerts_max and for acknowledged
 -- alerts. Only the first 30 come with their events, which are most of the size.
 -- $1 class
-select a.id, a.learner, coalesce(m.name, a.learner), a.item, a.state, a.score, a.created_at, m.helped_at, a.teacher, a.intervention,
-    a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r),
-    case when row_number() over urgency <= 30 then a.reasons::text end
+select a.id, a.learner, coalesce(m.name, a.learner), usability.question($1, a.lesson, a.item, a.learner), a.state, a.score,
+    a.created_at, m.helped_at, a.teacher, a.intervention, a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r),
+    case when row_number() over urgency <= 30 then a.reasons::text end, a.has_asked
 from usability.alert a
 cross join lateral (select name, helped_at from usability.member where class = a.class and learner = a.learner offset 0) m
 where a.class = $1 and a.closed_at is null and a.state <> 'queued'
 window urgency as (
-    order by a.state = 'acknowledged', (m.helped_at > now() - interval '1 hour') is true, a.state = 'open', a.score desc, a.id)
+    order by a.state = 'acknowledged', not a.has_asked, (m.helped_at > now() - interval '1 hour') is true, a.state = 'open',
+        case when not a.has_asked then a.score end desc, a.id)
 order by row_number() over urgency
 limit 1200;
 
 -- name: pageHeat
--- The items of the three lessons with the most learners. Those who stopped an hour before the others do not count.
+-- The hardest items of the three lessons with the most learners. Those who stopped an hour before the others do not count.
 -- $1 class
-select l.lesson, h.item, h.learners, h.struggled
+select l.lesson, usability.question($1, l.lesson, h.item), h.learners, h.struggled
 from (
     select lesson, count(*) from usability.member
     where class = $1 and active_at > (select max(active_at) - interval '1 hour' from usability.member where class = $1)
     group by lesson order by 2 desc, 1 limit 3) l
 cross join lateral (
     select item, learners, struggled from usability.heat
-    where class = $1 and lesson = l.lesson order by struggled desc, first_at limit 100) h;
+    where class = $1 and lesson = l.lesson order by struggled desc, first_at, item limit 12) h;
 
 -- name: pageHistory
 -- The alerts of a class, the latest first. The columns are those of `SQL.pageFeed`.
 -- $1 class, $2 only ids below this, $3 the most rows
-select a.id, a.learner, coalesce(m.name, a.learner), a.item, a.state, a.score, a.created_at, m.helped_at, a.teacher, a.intervention,
-    a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r), null::text
+select a.id, a.learner, coalesce(m.name, a.learner), usability.question($1, a.lesson, a.item, a.learner), a.state, a.score,
+    a.created_at, m.helped_at, a.teacher, a.intervention, a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r),
+    null::text, a.has_asked
 from usability.alert a
 cross join lateral (select name, helped_at from usability.member where class = a.class and learner = a.learner offset 0) m
 where a.class = $1 and a.id < $2
@@ -109,8 +111,9 @@ limit $3::int4;
 -- name: pageLearnerAlerts
 -- The latest alerts of a learner. The columns are those of `SQL.pageFeed`.
 -- $1 class, $2 learner
-select a.id, a.learner, coalesce(m.name, a.learner), a.item, a.state, a.score, a.created_at, m.helped_at, a.teacher, a.intervention,
-    a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r), a.reasons::text
+select a.id, a.learner, coalesce(m.name, a.learner), usability.question($1, a.lesson, a.item, a.learner), a.state, a.score,
+    a.created_at, m.helped_at, a.teacher, a.intervention, a.outcome, array(select r ->> 'text' from jsonb_array_elements(a.reasons) r),
+    a.reasons::text, a.has_asked
 from usability.alert a
 cross join lateral (select name, helped_at from usability.member where class = a.class and learner = a.learner offset 0) m
 where a.class = $1 and a.learner = $2
@@ -118,15 +121,13 @@ order by a.id desc
 limit 10;
 
 -- name: pageLearners
--- Those who need help come first. The others are in the order of their names, so that they keep their places.
+-- In the order of their names, so that they keep their places.
 -- $1 class, $2 learner, or null for all
-select learner, coalesce(name, learner), item, state, since, helped_at
+select learner, coalesce(name, learner), usability.question($1, lesson, item, learner), state, since, helped_at,
+    learner = any (array(select learner from usability.alert where class = $1 and closed_at is null and has_asked))
 from usability.learner_state
-cross join lateral (select state in ('struggling', 'slowing') as needs_help) n
 where class = $1 and ($2::text is null or learner = $2)
-order by array_position(array['struggling', 'slowing', 'system_slow', 'working', 'finished'], state),
-    (needs_help and helped_at > now() - interval '1 hour') is true, case when needs_help then score end desc,
-    coalesce(name, learner) collate "default", learner
+order by lower(coalesce(name, learner) collate "default"), learner
 limit 500;
 
 -- name: pageRatings
@@ -140,17 +141,19 @@ limit 10;
 
 -- name: pageSnapshotHeat
 -- $1 class, $2 the time of a snapshot
-select h.* from usability.snapshot s, jsonb_to_recordset(s.heat) as h (lesson text, item text, learners int8, struggled int8)
+select h.lesson, usability.question($1, h.lesson, h.item), h.learners, h.struggled
+from usability.snapshot s, jsonb_to_recordset(s.heat) as h (lesson text, item text, learners int8, struggled int8)
 where s.class = $1 and s.at = $2;
 
 -- name: pageSnapshotLearners
 -- The columns are those of `SQL.pageLearners`.
 -- $1 class, $2 the time of a snapshot
-select l.key, coalesce((select name from usability.member where class = $1 and learner = l.key), l.key), l.value ->> 'item',
-    l.value ->> 'state', (l.value ->> 'since')::timestamptz, null::timestamptz
-from usability.snapshot s, jsonb_each(s.learners) l
+select l.key, n.name, usability.question($1, l.value ->> 'lesson', l.value ->> 'item', l.key), l.value ->> 'state',
+    (l.value ->> 'since')::timestamptz, null::timestamptz, false
+from usability.snapshot s, jsonb_each(s.learners) l,
+    coalesce((select name from usability.member where class = $1 and learner = l.key), l.key) as n (name)
 where s.class = $1 and s.at = $2
-order by array_position(array['struggling', 'slowing', 'system_slow', 'working', 'finished'], l.value ->> 'state'), 2
+order by lower(n.name), 1
 limit 500;
 
 -- name: pageSnapshot

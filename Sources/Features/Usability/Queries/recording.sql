@@ -107,6 +107,15 @@ on conflict (class, lesson, item, learner) do update set has_struggled = true wh
 -- The learners who are present, but have done nothing for 30 seconds.
 select class, learner from usability.member where state <> 'away' and active_at < now() - interval '30 seconds';
 
+-- name: titlesAdd
+-- The caller has locked the members. An unchanged title is written once a day, so that it is kept while it is in use.
+-- $1 to $6: one array for each column
+insert into usability.item_title as t (class, lesson, item, learner, title, at)
+select distinct on (1, 2, 3, 4) * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::timestamptz[])
+order by 1, 2, 3, 4, 6 desc
+on conflict (class, lesson, item, learner) do update set title = excluded.title, at = excluded.at
+where excluded.at >= t.at and (excluded.title <> t.title or excluded.at > t.at + interval '1 day');
+
 -- name: alertEnd
 -- $1 class, $2 learner, $3 outcome
 select usability.end_alert($1, $2, $3);

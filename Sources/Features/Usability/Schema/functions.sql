@@ -29,6 +29,17 @@ join usability.class c on c.id = m.class
 left join usability.alert a on a.class = m.class and a.learner = m.learner and a.closed_at is null
 where m.state = 'struggling';
 
+-- What a teacher reads for an item: the title that this learner saw, or else the one that most of the class saw, or else its id.
+create or replace function usability.question(class text, lesson text, item text, learner text default null) returns text
+language plpgsql stable as $$
+begin
+    return coalesce(
+        (select t.title from usability.item_title t where (t.class, t.lesson, t.item, t.learner) = ($1, $2, $3, $4)),
+        (select mode() within group (order by t.title) from usability.item_title t where (t.class, t.lesson, t.item) = ($1, $2, $3)),
+        case when $3 ~ '^[0-9]' then 'Question ' || $3 else $3 end);
+end
+$$;
+
 -- Whoever stores data about learners takes this lock first, in shared mode. So no data is stored after a refusal has committed.
 create or replace function usability.lock_consent(is_shared boolean) returns void language plpgsql as $$
 begin
@@ -60,7 +71,7 @@ create or replace trigger publish after update of state on usability.alert
 for each row when (old.state <> new.state) execute function usability.publish_alert();
 
 -- Opens queued alerts in these classes and in the other classes of their teachers, as far as there is room. Learners who had no help
--- in the last hour come first, then the highest score.
+-- in the last hour come first, then the highest score. A request for help needs no room.
 create or replace function usability.open_alerts(classes text[]) returns void language plpgsql as $$
 declare
     owner record;
@@ -74,6 +85,8 @@ begin
             from usability.class where teacher = c.teacher) t
         where c.id = any (open_alerts.classes)
     loop
+        update usability.alert set state = 'open', opened_at = now()
+        where class = any (owner.classes) and closed_at is null and state = 'queued' and has_asked;
         update usability.alert set state = 'open', opened_at = now()
         where id = any (array(
             select a.id
@@ -102,7 +115,7 @@ begin
             select coalesce(jsonb_agg(jsonb_strip_nulls(to_jsonb(e)) order by e.at), '[]')
             from (select at, kind, count(*) from jsonb_to_recordset(r.reason -> 'events') as (at int8, kind text) group by 1, 2) w
             cross join lateral (
-                select id, at, kind, item, answer, target, duration_ms
+                select id, at, kind, item, answer, target, duration_ms, usability.question($1, lesson, item, $2)
                 from usability.event
                 where learner = $2 and class = $1 and kind = w.kind
                   and at = timestamptz 'epoch' + w.at * interval '1 millisecond'
@@ -149,13 +162,14 @@ begin
 end
 $$;
 
--- The same for stronger evidence in an episode that has its alert.
+-- The same for stronger evidence, or a request for help, in an episode that has its alert.
 create or replace function usability.update_alert(class text, learner text, reasons jsonb) returns void language sql as $$
     select usability.lock_alerts();
 
-    update usability.alert a set score = m.score, reasons = usability.with_events($1, $2, $3)
+    update usability.alert a set score = m.score, lesson = m.lesson, item = m.item, reasons = usability.with_events($1, $2, $3)
     from usability.member m
-    where m.class = $1 and m.learner = $2 and a.class = $1 and a.learner = $2 and a.closed_at is null and a.score < m.score
+    where m.class = $1 and m.learner = $2 and a.class = $1 and a.learner = $2 and a.closed_at is null
+      and (a.score < m.score or $3 @> '[{"signal": "help_request"}]')
 $$;
 
 -- Ends the alert of an episode that is over. One that a teacher has acknowledged stays, so that the teacher can note what was done.
@@ -166,30 +180,64 @@ create or replace function usability.end_alert(class text, learner text, outcome
     where class = $1 and learner = $2 and closed_at is null and state <> 'acknowledged'
 $$;
 
--- A teacher's answer: 'acknowledged', 'helped' or 'false_alarm'. Returns false if the alert does not exist or is past that state.
+-- Takes back 'helped' or 'false_alarm', with its note and its effects on the learner. The alert returns unless its episode is over by
+-- now. The caller has locked the member and the alerts.
+create or replace function usability.undo_answer(was usability.alert) returns void language plpgsql as $$
+declare
+    reopens constant boolean := was.before_answer ->> 'state' <> 'ended' and was.closed_at > now() - interval '10 minutes'
+        and not exists (select from usability.alert where learner = was.learner and class = was.class and id > was.id)
+        and (select state <> 'away' from usability.member where class = was.class and learner = was.learner);
+begin
+    update usability.alert
+    set state = case when reopens then before_answer ->> 'state' else 'ended' end, closed_at = case when not reopens then closed_at end,
+        outcome = case when not reopens then coalesce(outcome, 'unknown') end, teacher = before_answer ->> 'teacher',
+        intervention = null, before_answer = null
+    where id = was.id;
+    update usability.member m
+    set (helped_at, threshold_raise) = (
+        select max(closed_at) filter (where state = 'helped'),
+            least(m.threshold_raise, 0.05 * count(*) filter (where state = 'false_alarm' and not has_asked))
+        from usability.alert where learner = was.learner and class = was.class)
+    where class = was.class and learner = was.learner;
+    update usability.member m
+    set (has_alert, ended_at, cleared_at, score, reason, state, since) = (
+        select has_alert, ended_at, cleared_at, score, reason, state, since from jsonb_populate_record(m, was.before_answer -> 'member'))
+    where class = was.class and learner = was.learner and reopens;
+end
+$$;
+
+-- A teacher's answer: 'acknowledged', 'helped', 'false_alarm' or 'undo'. Returns false if the alert does not exist or is past that state.
 create or replace function usability.answer_alert(alert_id bigint, answer text, actor text, note text default null) returns boolean
 language plpgsql as $$
 declare
     was usability.alert;
 begin
-    if answer is null or answer not in ('acknowledged', 'helped', 'false_alarm') then
-        raise exception 'the answer must be acknowledged, helped or false_alarm' using errcode = 'invalid_parameter_value';
+    if answer is null or answer not in ('acknowledged', 'helped', 'false_alarm', 'undo') then
+        raise exception 'the answer must be acknowledged, helped, false_alarm or undo' using errcode = 'invalid_parameter_value';
     end if;
     perform from usability.member m join usability.alert a using (class, learner) where a.id = alert_id for no key update of m;
     perform usability.lock_alerts();
     select * into was from usability.alert where id = alert_id;
-    if not found or was.state in (answer, 'helped', 'false_alarm') or (was.state, answer) = ('ended', 'acknowledged') then
+    if not found or was.state = answer or (was.state in ('helped', 'false_alarm')) <> (answer = 'undo')
+        or (was.state, answer) = ('ended', 'acknowledged')
+    then
         return false;
     end if;
-    if answer = 'acknowledged' then
+    if answer = 'undo' then
+        perform usability.undo_answer(was);
+    elsif answer = 'acknowledged' then
         update usability.alert set state = answer, acknowledged_at = now(), teacher = actor where id = alert_id;
     else
         update usability.alert
-        set state = answer, closed_at = coalesce(closed_at, now()), teacher = actor, intervention = nullif(note, '')
+        set state = answer, closed_at = coalesce(closed_at, now()), teacher = actor, intervention = nullif(note, ''),
+            before_answer = jsonb_build_object('state', state, 'teacher', teacher, 'member', (
+                select to_jsonb(m) from (
+                    select has_alert, ended_at, cleared_at, score, reason, state, since from usability.member
+                    where class = was.class and learner = was.learner) m))
         where id = alert_id;
         update usability.member
         set helped_at = case when answer = 'helped' then greatest(helped_at, coalesce(was.closed_at, now())) else helped_at end,
-            threshold_raise = least(0.2, threshold_raise + case when answer = 'false_alarm' then 0.05 else 0 end)
+            threshold_raise = least(0.2, threshold_raise + case when answer = 'false_alarm' and not was.has_asked then 0.05 else 0 end)
         where class = was.class and learner = was.learner;
         -- Closing an alert ends its episode. A late note on an old alert must not end a newer one.
         update usability.member
@@ -233,7 +281,8 @@ $$;
 -- Stores a snapshot of each class in which somebody is present, and notes whether the class works.
 create or replace function usability.take_snapshots() returns void language sql as $$
     with present as (
-        select class, jsonb_object_agg(learner, jsonb_build_object('state', state, 'since', since, 'item', item)) as learners,
+        select class,
+            jsonb_object_agg(learner, jsonb_build_object('state', state, 'since', since, 'lesson', lesson, 'item', item)) as learners,
             array_agg(distinct lesson) as lessons,
             2 * count(*) filter (where active_at > now() - interval '1 minute' or state = 'finished') >= count(*) as is_working
         from usability.learner_state
@@ -343,7 +392,7 @@ begin
     for old in values
         ('snapshot', 'at', greatest(before, snapshots_before)), ('progress', 'at', before), ('rating', 'at', before),
         ('alert', 'closed_at', before), ('cohort', 'at', before), ('event_count', 'minute', before - interval '1 year'),
-        ('member', 'greatest(active_at, since)', before - interval '8 days')
+        ('item_title', 'at', before), ('member', 'greatest(active_at, since)', before - interval '8 days')
     loop
         execute format(
             'delete from usability.%1$I where ctid = any (array(

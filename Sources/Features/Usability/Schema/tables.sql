@@ -121,6 +121,18 @@ create table usability.progress (
 );
 create index progress_item on usability.progress (lesson, item, at);
 
+-- The title of an item, as a learner saw it. Apps can vary their questions, and no learner must change what is shown about another.
+create table usability.item_title (
+    class text collate "C" not null,
+    lesson text collate "C" not null,
+    item text collate "C" not null,
+    learner text collate "C" not null,
+    title text not null,
+    at timestamptz not null,
+    primary key (class, lesson, item, learner),
+    foreign key (class, learner) references usability.member on delete cascade
+);
+
 -- How long the learners of all classes take for an item: median and median absolute deviation of ln(milliseconds).
 create table usability.cohort (
     lesson text collate "C" not null,
@@ -134,8 +146,8 @@ create table usability.cohort (
 
 --   queued ─▶ open ─▶ escalated ─▶ acknowledged ─▶ ended ─▶ helped │ false_alarm
 --
--- An alert can skip states, but never goes back. It is queued while its teacher has too many others, and ended if the struggle is over
--- before a teacher closes it.
+-- An alert can skip states, and goes back only if an answer is undone. It is queued while its teacher has too many others, and ended if
+-- the struggle is over before a teacher closes it.
 create table usability.alert (
     id bigint generated always as identity primary key,
     class text collate "C" not null,
@@ -158,6 +170,10 @@ create table usability.alert (
     teacher text,
     -- What the teacher did.
     intervention text check (length(intervention) <= 500),
+    -- Whether the learner has asked for help. Then it is no guess: it comes first, and is never queued.
+    has_asked boolean not null generated always as (reasons @> '[{"signal": "help_request"}]') stored,
+    -- What the closing answer has replaced: {state, teacher, member: {COLUMN: value}}.
+    before_answer jsonb,
     -- What followed. After help, it is set when five minutes have passed.
     outcome text check (outcome in ('recovered', 'struggled_again', 'left', 'unknown')),
     foreign key (class, learner) references usability.member on delete cascade,
@@ -186,7 +202,7 @@ create index rating_class on usability.rating (class, lesson, at);
 create table usability.snapshot (
     class text collate "C" not null,
     at timestamptz not null,
-    -- {LEARNER: {state, since, item}}, without those who are away.
+    -- {LEARNER: {state, since, lesson, item}}, without those who are away.
     learners jsonb not null,
     -- [{lesson, item, learners, struggled}] for the lessons that they work on.
     heat jsonb not null,

@@ -1,4 +1,5 @@
 // Adds refreshes, dialogs, keys and events to pages that also work without it. The server renders everything else.
+// It must run in Safari 15.0.
 
 const TIMEOUT_MS = 30000;
 const PING_SECONDS = 5;
@@ -11,7 +12,7 @@ const eventModule = document.body.dataset.events;
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 const mainOf = (html) => $("main", parse(html));
 // On a page with a script of its own: what its `start` returned, and the state of its connection for events.
-let extension, eventState = "live";
+let extension, extensionLoaded, eventState = "live";
 
 // Refreshing
 
@@ -30,7 +31,11 @@ function update(shown, next) {
   if (shown.hasAttribute("data-keep")) return;
   for (const name of shown.getAttributeNames()) if (name !== "open" && !next.hasAttribute(name)) shown.removeAttribute(name);
   for (const {name, value} of next.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
-  const unused = Map.groupBy(shown.childNodes, identity);
+  const unused = new Map();
+  for (const child of shown.childNodes) {
+    const key = identity(child);
+    if (!unused.get(key)?.push(child)) unused.set(key, [child]);
+  }
   const children = [...next.childNodes].map((child) => {
     const match = unused.get(identity(child))?.shift();
     if (match) update(match, child);
@@ -50,10 +55,10 @@ function update(shown, next) {
 const isSelecting = () => !extension && !getSelection().isCollapsed && main.contains(getSelection().anchorNode);
 
 async function load() {
+  await extensionLoaded;
   // A page that does not refresh still shows whether the server is there.
   const refreshes = main.dataset.refresh > 0;
-  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]);
-  const response = await fetch(refreshes ? location.href : "/healthz", {signal});
+  const response = await fetch(refreshes ? location.href : "/healthz", {signal: request.signal});
   // The dialog can have the new secret of the token whose sign-in has just ended.
   if (response.redirected) return void ($("#secret") || location.assign(response.url));
   const next = mainOf(await response.text());
@@ -76,11 +81,16 @@ async function refresh() {
   clearTimeout(timer);
   while (isDue) {
     [isDue, request] = [false, new AbortController()];
+    const limit = setTimeout(() => {
+      fault = "Offline";
+      request.abort();
+    }, TIMEOUT_MS);
     await load().catch((error) => {
       if (request.signal.aborted) return;
       fault = "Offline";
       console.warn(error);
     });
+    clearTimeout(limit);
   }
   request = undefined;
   scheduleRefresh();
@@ -117,19 +127,38 @@ function showConnection() {
     : eventState === "connecting" ? ["note", "Connecting"]
     : eventState !== "live" ? ["warning", "Delayed"] : ["good", "Live"];
   connection.className = `badge ${tone}`;
-  connection.textContent = `${word} · ${span(age)} old`;
+  // Those who do not run the fleet only need to know whether they can trust the page.
+  const plain = fault || word === "Stale" ? `Not updated for ${span(age)}` : {Live: "Up to date", Delayed: "A few seconds behind"}[word] ?? word;
+  connection.textContent = "plain" in document.body.dataset ? plain : `${word} · ${span(age)} old`;
 }
 
 // Forms: a question or an error appears in a dialog, so the form keeps what was typed.
 
+// Before Safari 15.4, it is an unknown element.
+if (!dialog.showModal) {
+  dialog.className = "imitated";
+  dialog.showModal = () => {
+    dialog.open = dialog.toggleAttribute("open", true);
+    $("a, button", dialog)?.focus();
+  };
+  dialog.close = () => {
+    dialog.open = dialog.toggleAttribute("open", false);
+    dialog.replaceChildren();
+  };
+}
+
 function problem(text) {
-  const prompt = element("form", {className: "prompt", method: "dialog"});
-  prompt.append(element("p", {role: "alert", textContent: text}), element("button", {textContent: "Close"}));
+  const prompt = element("div", {className: "prompt"}), close = element("button", {textContent: "Close"});
+  close.dataset.close = "";
+  prompt.append(element("p", {role: "alert", textContent: text}), close);
   return prompt;
 }
 
 async function send(form, button) {
-  const response = await fetch(button?.getAttribute("formaction") ?? form.action, {method: "POST", body: new URLSearchParams(new FormData(form, button))});
+  await extensionLoaded;
+  const body = new URLSearchParams(new FormData(form));
+  if (button?.name) body.append(button.name, button.value);
+  const response = await fetch(button?.getAttribute("formaction") ?? form.action, {method: "POST", body});
   if (extension && new URL(response.url).searchParams.has("answered") && response.ok) {
     extension.answered(form, parse(await response.text()));
     return void sending.delete(form);
@@ -140,6 +169,9 @@ async function send(form, button) {
 }
 
 const sending = new WeakSet();
+// Old browsers do not say which button has sent a form. Enter in a field also clicks one.
+let clicked;
+addEventListener("click", (event) => clicked = event.target.closest("button"), true);
 
 addEventListener("submit", async (event) => {
   if (event.target.method !== "post") return;
@@ -147,7 +179,7 @@ addEventListener("submit", async (event) => {
   const form = event.target;
   if (sending.has(form)) return;
   sending.add(form);
-  const prompt = await send(form, event.submitter)
+  const prompt = await send(form, clicked?.form === form ? clicked : undefined)
     .catch(() => problem("The server did not answer. Check whether the action happened before you repeat it."));
   if (!prompt) return;
   sending.delete(form);
@@ -167,7 +199,7 @@ dialog.addEventListener("close", () => dialog.open || dialog.replaceChildren());
 // Keys
 
 function moveFocus(step) {
-  const rows = [...main.querySelectorAll("tbody tr:has(a, button)")];
+  const rows = [...main.querySelectorAll("tbody tr")].filter((row) => $("a, button", row));
   rows[rows.indexOf(document.activeElement.closest("tr")) + step]?.querySelector("a, button").focus();
 }
 
@@ -200,20 +232,24 @@ const connectEvents = async (onState) => (await importUntilLoaded(eventModule)).
 const here = new URL(location), fragment = here.hash;
 here.searchParams.delete("done");
 here.searchParams.delete("answered");
+here.searchParams.delete("alert");
 here.hash = "";
 history.replaceState(null, "", here);
 
 // A fragment never reaches a server or its log.
 if (fragment.startsWith("#token=") && $("#sign-in")) {
   $("[name=token]").value = decodeURIComponent(fragment.slice("#token=".length));
-  $("#sign-in").requestSubmit();
+  $("button", $("[name=token]").form).click();
+} else if (fragment.startsWith("#code=") && $("#sign-in")) {
+  // The person must tap the button. Otherwise the preview in a mail or camera app would spend the code.
+  $("[name=code]").value = fragment.slice("#code=".length);
 } else if (fragment.startsWith("#token=")) {
   // After a redirect, this is the start page of the previous user.
   const next = performance.getEntriesByType("navigation")[0]?.redirectCount ? "/" : here.pathname + here.search;
   location.replace(`/sign-in?${new URLSearchParams({next})}${fragment}`);
 }
 // A link to the page that is already open does not load it again.
-addEventListener("hashchange", () => location.hash.startsWith("#token=") && location.reload());
+addEventListener("hashchange", () => /^#(token|code)=/.test(location.hash) && location.reload());
 // "Search further" goes on until it finds something.
 if (fragment === "#further" && !$("tbody") && $("[rel=next]")) location.replace($("[rel=next]").href);
 
@@ -228,7 +264,7 @@ if ($("#extension")) {
     refresh();
   };
   // If this fails, the next refresh reloads the page.
-  await import($("#extension").href.replace(".css?", ".js?"))
+  extensionLoaded = import($("#extension").href.replace(".css?", ".js?"))
     .then(({start}) => extension = start({$, element, refresh, connectEvents: eventModule ? connectEvents : undefined, onState}), console.warn);
 }
 

@@ -80,15 +80,12 @@ package final class Authenticator: Sendable {
             if let refusal = refusal(of: caller) { throw refusal }
             return caller
         } catch {
-            if error.status == .unauthorized {
-                let line = "from \(address ?? "an unknown address") (\(error.code))"
-                state.withLock { $0.refusals = ($0.refusals.count + 1, line) }
-            }
+            if error.status == .unauthorized { noteRefusal(error.code, from: address) }
             throw error
         }
     }
 
-    /// - Parameter session: from ``beginSession(of:token:lifetime:)``.
+    /// - Parameter session: from ``beginSession(of:token:lifetime:platform:)``.
     package func caller(session: String) async throws(Problem) -> Caller {
         let parts = session.split(separator: ".")
         guard parts.count == 3 else { return try await caller(secret: session, isSession: true) }
@@ -153,23 +150,60 @@ package final class Authenticator: Sendable {
     /// Creates a secret for a cookie. It ends with the token that the caller has sent, and works only for ``caller(session:)``.
     ///
     /// The ledger must not name users. So the session of a JWT is `SECRET.KEY.CLAIMS`, and the stored hash protects the claims.
-    package func beginSession(of caller: Caller, token: String, lifetime: Duration) async throws -> String {
-        var session = AccessSecret.random()
-        var (statement, owner) = (SQL.sessionAdd, AccessSecret.hash(token))
-        var milliseconds = Double(lifetime.milliseconds)
+    package func beginSession(of caller: Caller, token: String, lifetime: Duration, platform: String = "") async throws
+        -> String
+    {
+        let session: String?
         if case .jwt(let user, _, let key, _) = caller.proof {
-            session += ".\(key).\(Base64URL.encoded(try JWT.Parts(token).claims))"
-            (statement, owner) = (SQL.userSessionAdd, user)
-            milliseconds = min(milliseconds, (caller.expiresAt - WallClock.seconds) * 1_000)
+            session = try await add(
+                "\(AccessSecret.random()).\(key).\(Base64URL.encoded(try JWT.Parts(token).claims))", SQL.userSessionAdd,
+                user, min(lifetime, .seconds(caller.expiresAt - WallClock.seconds)), [])
+        } else {
+            session = try await addSession(by: "secret", AccessSecret.hash(token), lifetime, platform)
         }
-        let values: [PostgresValue] = [
-            .text(AccessSecret.hash(session)), .text(owner), .int64(Int64(milliseconds)),
-            .int64(Int64(Self.sessionsMax)),
-        ]
-        guard try await store.changeSecrets(statement, values) > 0 else { throw Problem.unknownToken }
+        guard let session else { throw Problem.unknownToken }
         // Also slows down a client that signs in again and again.
         try await refresh()
         return session
+    }
+
+    /// Spends a code. Nil if it is wrong, used or has expired.
+    package func beginSession(code: SignInCode, lifetime: Duration, platform: String, from address: String) async throws
+        -> String?
+    {
+        // Right codes wait too. So the refresher bounds the guesses, also of a client that does not wait for its answers.
+        try await refresh()
+        let isKnown = state.withLock { $0.list?.codes.contains(code.hash) == true }
+        if isKnown, let session = try await addSession(by: "code", code.hash, lifetime, platform) { return session }
+        noteRefusal("invalid_code", from: address)
+        return nil
+    }
+
+    /// Begins a session of the token whose name is this e-mail address. Nil if there is none.
+    ///
+    /// - Parameter account: an identity provider must have confirmed it.
+    package func beginSession(account: String, lifetime: Duration, platform: String) async throws -> String? {
+        // An account named "admin" must not get that token. Only ASCII, because the lower case of the Kelvin sign is k.
+        guard account.contains("@"), StoredToken.flaw(inName: account) == nil else { return nil }
+        try await refresh()
+        return try await addSession(by: "account", account.lowercased(), lifetime, platform)
+    }
+
+    private func addSession(by kind: String, _ proof: String, _ lifetime: Duration, _ platform: String) async throws
+        -> String?
+    {
+        try await add(AccessSecret.random(), SQL.sessionAdd, proof, lifetime, [.text(platform), .text(kind)])
+    }
+
+    private func add(
+        _ session: String, _ statement: PostgresStatement, _ owner: String, _ lifetime: Duration,
+        _ more: [PostgresValue]
+    ) async throws -> String? {
+        let values: [PostgresValue] = [
+            .text(AccessSecret.hash(session)), .text(owner), .int64(Int64(lifetime.milliseconds)),
+            .int64(Int64(Self.sessionsMax)),
+        ]
+        return try await store.changeSecrets(statement, values + more) > 0 ? session : nil
     }
 
     /// When it returns, this process refuses the session. Others follow within a second.
@@ -260,6 +294,11 @@ package final class Authenticator: Sendable {
             sweep(all: true)
         }
         await storeUsage()
+    }
+
+    private func noteRefusal(_ code: String, from address: String?) {
+        let line = "from \(address ?? "an unknown address") (\(code))"
+        state.withLock { $0.refusals = ($0.refusals.count + 1, line) }
     }
 
     private func logRefusals() {

@@ -7,7 +7,7 @@ import FleetModel
 package enum JWT {
     private static let bytesMax = 8_192
     /// How many seconds the clock of the issuer can be ahead.
-    private static let leeway = 60.0
+    static let leeway = 60.0
     private static let dot = UInt8(ascii: ".")
 
     /// The secrets of stored tokens have no dots.
@@ -93,7 +93,7 @@ package enum JWT {
         return caller
     }
 
-    private static func time(_ claims: RawJSON, _ name: String) throws(Problem) -> Double? {
+    static func time(_ claims: RawJSON, _ name: String) throws(Problem) -> Double? {
         // A proxy cannot tell other values, such as null, from a missing claim.
         guard let value = claims[name], value.string != nil || Double(value.text) != nil else { return nil }
         // A proxy cannot read larger numbers.

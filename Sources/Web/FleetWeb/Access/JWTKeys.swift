@@ -35,14 +35,7 @@ package struct JWTSettings: SettingGroup {
         .value(
             "jwt.jwks_url", \.jwksURL, example: "https://login.example.org/jwks.json",
             "Where your identity provider publishes its keys for RS256 and ES256."
-        ) { text -> String? in
-            let url = try CurlURL(text, rules: .init(protocols: [.http, .https], credentials: false))
-            // Whoever can change the answer can sign any token.
-            guard url.isHTTPS || ["localhost", "127.0.0.1", "::1", "[::1]"].contains(url.host) else {
-                throw InvalidSetting("it must begin with https://, unless the server is on this machine")
-            }
-            return text
-        },
+        ) { text -> String? in try JWTKeys.trusted(text) },
         .duration("jwt.jwks_refresh_s", \.jwksRefresh, 1...86_400, "How often those keys are read again."),
         .text("jwt.audience", \.audience, "What the claim aud must contain."),
         .text("jwt.issuer", \.issuer, example: "https://login.example.org", "What the claim iss must be."),
@@ -79,7 +72,7 @@ package final class JWTKeys: Sendable {
         package let id: String?
         /// `RS256` or `ES256`.
         package let algorithm: String
-        fileprivate let key: SignatureKey
+        let key: SignatureKey
         fileprivate let fingerprint: String
 
         package var pem: String {
@@ -89,7 +82,7 @@ package final class JWTKeys: Sendable {
     }
 
     private static let keysMax = 16
-    private static let documentBytesMax = 256 << 10
+    static let documentBytesMax = 256 << 10
 
     package let settings: JWTSettings
     /// For HS256, the current one first.
@@ -179,7 +172,16 @@ package final class JWTKeys: Sendable {
         return verifier()
     }
 
-    private static func keys(in response: CurlResponse) throws -> [PublicKey] {
+    /// Checks an address of an identity provider. Whoever can change its answers can sign any token.
+    static func trusted(_ text: String) throws -> String {
+        let url = try CurlURL(text, rules: .init(protocols: [.http, .https], credentials: false))
+        guard url.isHTTPS || ["localhost", "127.0.0.1", "::1", "[::1]"].contains(url.host) else {
+            throw InvalidSetting("it must begin with https://, unless the server is on this machine")
+        }
+        return text
+    }
+
+    static func keys(in response: CurlResponse) throws -> [PublicKey] {
         guard response.status == 200, let entries = try RawJSON(response.body)["keys"]?.elements else {
             throw InvalidSetting("the answer (status \(response.status)) is not a JSON object with a list 'keys'")
         }

@@ -18,7 +18,7 @@ package enum Base64URL {
         return String(decoding: text.map { $0 == plus ? minus : $0 == slash ? underscore : $0 }, as: UTF8.self)
     }
 
-    static func decoded(_ text: some Collection<UInt8>) -> [UInt8]? {
+    package static func decoded(_ text: some Collection<UInt8>) -> [UInt8]? {
         let padding = [UInt8](repeating: UInt8(ascii: "="), count: -text.count & 3)
         return Data(base64Encoded: Data(text.map { $0 == minus ? plus : $0 == underscore ? slash : $0 } + padding))
             .map { Array($0) }

@@ -20,10 +20,10 @@ package struct StoredToken: Sendable {
     /// Counted only if it has a quota.
     package let requestsToday: Int64
 
-    /// Nil for a valid name. It is part of the principal, which goes into headers and logs.
+    /// Nil for a valid name. It can be an e-mail address.
     package static func flaw(inName name: String) -> String? {
-        name.wholeMatch(of: #/[A-Za-z0-9._@-]{1,100}/#.matchingSemantics(.unicodeScalar)) != nil
-            ? nil : "The name of a token must have 1 to 100 letters, digits and characters of . _ @ -"
+        name.wholeMatch(of: #/[A-Za-z0-9._@+'-]{1,100}/#.matchingSemantics(.unicodeScalar)) != nil
+            ? nil : "The name of a token must have 1 to 100 letters, digits and characters of . _ @ + ' -"
     }
 
     fileprivate init(_ row: PostgresRow) throws {
@@ -57,7 +57,9 @@ extension FleetStore {
     package func addToken(_ name: String, secret: String, grants: [Grant], limits: TokenLimits = TokenLimits())
         async throws -> Int64?
     {
-        let principal = "token:\(name):\(AccessSecret.digits(bytes: 4))"
+        // The principal goes into headers, addresses and commands without quotes.
+        let plain = name.filter { $0 != "'" && $0 != "+" }
+        let principal = "token:\(plain):\(AccessSecret.digits(bytes: 4))"
         let values = [.text(name), .text(principal), Self.value(grants)] + limits.values
         return try await pool.execute(SQL.tokenAdd, values + [.text(AccessSecret.hash(secret))]).first?.get(0)
     }
@@ -124,6 +126,8 @@ struct AccessList: Sendable {
     private(set) var revoked: [String: Double] = [:]
     /// When the sessions of users end, in seconds since 1970, by their hashes.
     private(set) var userSessions: [String: Double] = [:]
+    /// The hashes of the one-time codes.
+    private(set) var codes: Set<String> = []
 
     /// - Parameter version: read it first. If a change comes between the statements, the next version differs.
     init(version: String, from store: FleetStore) async throws {
@@ -133,6 +137,10 @@ struct AccessList: Sendable {
         self.version = version
         let tokens = Dictionary(uniqueKeysWithValues: try await store.tokens().map { ($0.id, $0) })
         for row in try await store.pool.execute(SQL.secretList) {
+            if try row.get("is_code", as: Bool.self) {
+                codes.insert(try row.get("hash"))
+                continue
+            }
             guard let id: Int64 = try row.get("token_id") else {
                 userSessions[try row.get("hash")] = seconds(try row.get("expires_at"))
                 continue

@@ -57,21 +57,61 @@ insert into gaia.revoked_user (hash) values ($1) on conflict (hash) do update se
 select from gaia.access_version for update;
 
 -- name: sessionAdd
--- A session ends no later than the secret that began it. The token's oldest sessions make room.
--- $1 hash of the session, $2 hash of that secret, $3 lifetime in ms, $4 the most sessions of a token
-with secret as (
-    select token_id, expires_at from gaia.token_secret where hash = $2 and not is_session
+-- A session ends no later than the secret that began it. The token's expired sessions make room, and then its oldest.
+-- $1 hash of the session, $2 hash of a secret or a code, or the name of an account, $3 lifetime in ms, $4 the most sessions of a token,
+-- $5 platform, $6 what $2 is
+with code as (
+    delete from gaia.token_secret where $6::text = 'code' and hash = $2 and code_expires_at > now() returning token_id, expires_at
+), proof as (
+    select p.* from (
+        select * from code
+        union all select token_id, expires_at from gaia.token_secret where $6 = 'secret' and hash = $2 and not is_session
+        union all select id, null from gaia.token where $6 = 'account' and lower(name collate "C") = $2) p
+    join gaia.token t on t.id = p.token_id
+    where least(p.expires_at, t.expires_at, 'infinity') > now()
+    order by t.id
+    limit 1
 ), oldest as (
     delete from gaia.token_secret
     where hash in (
-        select s.hash from gaia.token_secret s join secret using (token_id)
-        where s.is_session
-        order by s.created_at desc
+        select s.hash from gaia.token_secret s join proof using (token_id)
+        where s.is_session and s.code_expires_at is null
+        order by s.expires_at <= now(), s.created_at desc
         offset $4::int8 - 1)
 )
-insert into gaia.token_secret (hash, token_id, expires_at, is_session)
-select $1, token_id, least(expires_at, now() + $3::int8 * interval '1 ms'), true from secret
+insert into gaia.token_secret (hash, token_id, expires_at, is_session, platform)
+select $1, token_id, least(expires_at, now() + $3::int8 * interval '1 ms'), true, nullif($5::text, '') from proof
 on conflict (hash) do nothing;
+
+-- name: codeAdd
+-- The token's codes that expire first make room. No row: there is no such token, or it has expired.
+-- $1 name, $2 hash, $3 lifetime in ms, $4 the most codes of a token
+with token as (
+    select id from gaia.token where name = $1 and coalesce(expires_at, 'infinity') > now()
+), oldest as (
+    delete from gaia.token_secret
+    where hash in (
+        select hash from gaia.token_secret join token on id = token_id
+        where code_expires_at is not null
+        order by least(expires_at, code_expires_at) desc
+        offset $4::int8 - 1)
+)
+insert into gaia.token_secret (hash, token_id, is_session, code_expires_at)
+select $2, id, true, now() + $3::int8 * interval '1 ms' from token;
+
+-- name: deviceList
+-- $1 name
+select s.device, case when s.code_expires_at is null then coalesce(s.platform, 'browser') else 'unused code' end, s.created_at, e.at
+from gaia.token t
+join gaia.token_secret s on s.token_id = t.id
+cross join lateral (select least(s.expires_at, s.code_expires_at, t.expires_at) as at) e
+where t.name = $1 and s.is_session and e.at > now()
+order by s.created_at;
+
+-- name: deviceRemove
+-- $1 name, $2 device, or null for all
+delete from gaia.token_secret s using gaia.token t
+where t.name = $1 and s.token_id = t.id and s.is_session and ($2::text is null or s.device = $2);
 
 -- name: userSessionAdd
 -- The user's oldest sessions make room, and the expired ones of all users are deleted.
@@ -93,7 +133,9 @@ delete from gaia.token_secret where hash = $1 and is_session;
 select version from gaia.access_version;
 
 -- name: secretList
-select hash, token_id, expires_at, is_session from gaia.token_secret where expires_at is null or expires_at > now();
+select hash, token_id, expires_at, is_session, code_expires_at is not null as is_code
+from gaia.token_secret
+where least(expires_at, code_expires_at, 'infinity') > now();
 
 -- name: revokedList
 select hash, revoked_at from gaia.revoked_user;

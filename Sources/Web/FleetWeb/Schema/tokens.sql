@@ -17,7 +17,7 @@ create table gaia.token (
 
 -- A token has several secrets during a rotation, and one for each browser that has signed in with it.
 create table gaia.token_secret (
-    -- SHA-256, in hexadecimal. Secrets are 256 random bits, so a slow hash would add nothing.
+    -- SHA-256, in hexadecimal. Secrets are 256 random bits, so a slow hash would add nothing. Codes have 60, and a short life.
     hash text primary key,
     token_id bigint references gaia.token on delete cascade,
     expires_at timestamptz,
@@ -26,6 +26,12 @@ create table gaia.token_secret (
     created_at timestamptz not null default clock_timestamp(),
     -- A session that began with a JWT has no token, but the SHA-256 of the claim `sub`.
     user_hash text,
+    -- Names a session in lists, and reveals nothing about its hash.
+    device text not null default left(gen_random_uuid()::text, 8),
+    -- What the browser says it runs on, such as Android.
+    platform text,
+    -- If set, this is a one-time code. It works neither as a cookie nor in a header, but a browser can exchange it for a session.
+    code_expires_at timestamptz check (code_expires_at is null or is_session),
     check ((token_id is null) = (user_hash is not null))
 );
 create index on gaia.token_secret (token_id);

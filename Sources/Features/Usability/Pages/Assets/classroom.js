@@ -5,6 +5,7 @@ const HOLD_MS = 2000;
 const ENDED_MS = 1000;
 const REACTION_MS = 400;
 const OUTCOME_MS = 6000;
+const UNDO_MS = 30000;
 const ANNOUNCED_MAX = 3;
 
 const timeFormat = new Intl.DateTimeFormat(undefined, {timeStyle: "medium"});
@@ -21,6 +22,7 @@ export function start({$, element, refresh, connectEvents, onState}) {
   const feed = $("#feed"), title = document.title, movedAt = new WeakMap();
   const outcome = $("#outcome") ?? element("div", {id: "outcome", role: "status"});
   const announcement = element("div", {id: "announcement", role: "status"});
+  outcome.className = "floating";
   document.body.append(outcome, announcement);
   let touchedAt = -Infinity, holdTimer, outcomeTimer, endedTimer;
 
@@ -34,7 +36,7 @@ export function start({$, element, refresh, connectEvents, onState}) {
   function showOutcome(...nodes) {
     outcome.replaceChildren(...nodes);
     clearTimeout(outcomeTimer);
-    outcomeTimer = setTimeout(() => outcome.replaceChildren(), OUTCOME_MS);
+    outcomeTimer = setTimeout(() => outcome.replaceChildren(), $("button", outcome) ? UNDO_MS : OUTCOME_MS);
   }
 
   const noteOf = (card) => $("[name=note]", card);
@@ -50,7 +52,7 @@ export function start({$, element, refresh, connectEvents, onState}) {
   }
 
   function announce(cards) {
-    const lines = cards.slice(0, ANNOUNCED_MAX).map((card) => `${$("h3", card).textContent} is ${$(".badge", card).textContent}.`);
+    const lines = cards.slice(0, ANNOUNCED_MAX).map((card) => `${$("h3", card).textContent}: ${$(".badge", card).textContent}.`);
     if (cards.length > ANNOUNCED_MAX) lines.push(`And ${cards.length - ANNOUNCED_MAX} more.`);
     if (lines.length) announcement.replaceChildren(element("p", {textContent: lines.join(" ")}));
   }

@@ -1,0 +1,154 @@
+import FleetModel
+import FleetStack
+import FleetStore
+import FleetTestKit
+import FleetWeb
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Signing in with a code or an account", .serialized, .timeLimit(.minutes(30)))
+struct SignInTests {
+    private static let kim = "kim.o'neil+7b@school.example"
+    private static let site = "https://fleet.example"
+
+    private func browser(_ web: HTTPFleet, after answer: HTTPAnswer? = nil) -> FormClient {
+        FormClient(
+            http: web.http, site: web.url,
+            cookie: String((answer?.header("Set-Cookie") ?? "none=1").prefix { $0 != ";" }))
+    }
+
+    private func device(_ web: HTTPFleet, _ verb: String, _ more: String...) async throws -> String {
+        let run = try await Program.run(
+            Program.gaia, ["token", "device", verb, Self.kim] + more,
+            environment: web.fleet.place.environment.merging(["GAIA_PAGES_URL": Self.site]) { $1 })
+        try #require(run.status.isSuccess, "\(run.output)")
+        return run.output
+    }
+
+    /// What a scanner reads in a QR code that was printed as text.
+    private func scan(_ output: String) async throws -> String {
+        var rows: [String] = []
+        for line in output.split(separator: "\n") where line.hasPrefix("    ") {
+            for dark in ["█▀", "█▄"] {
+                rows += Array(repeating: line.map { dark.contains($0) ? "1111" : "0000" }.joined(), count: 4)
+            }
+        }
+        let path = temporaryDirectory("qr") + ".pbm"
+        try "P1 \(rows.first?.count ?? 0) \(rows.count)\n\(rows.joined(separator: "\n"))\n".write(
+            toFile: path, atomically: false, encoding: .utf8)
+        defer { unlink(path) }
+        return try await Program.run("zbarimg", ["--quiet", "--nodbus", path]).output
+    }
+
+    @Test("A code signs in one browser for 90 days, and each device can be removed")
+    func codes() async throws {
+        try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
+            let (store, anybody) = (web.fleet.store, browser(web))
+            let laptop = try await anybody.signedIn(web.addToken(Self.kim, "view"))
+            let printed = try await device(web, "add")
+            let code = String(try #require(printed.firstMatch(of: /\w{4}-\w{4}-\w{4}/)).0)
+            #expect(try await scan(printed).contains("\(Self.site)/sign-in#code=\(code)"))
+            #expect(
+                try await web.http.send("GET", web.url + "/v1/status", authorization: "Bearer \(code)").status == 401)
+            #expect(
+                try await FormClient(http: web.http, site: web.url, cookie: "gaia-\(web.port)=\(code)").get("/jobs")
+                    .status == 303)
+
+            let typed = "code=" + code.lowercased().replacing("-", with: "+").replacing("0", with: "o")
+            async let first = anybody.post("/sign-in", typed)
+            let answers = try await [anybody.post("/sign-in", typed), first].sorted { $0.status < $1.status }
+            #expect(answers[0].header("Set-Cookie")?.contains("Max-Age=7776000") == true)
+            #expect(answers[1].status == 403 && answers[1].text.contains("already used"))
+            let tablet = browser(web, after: answers[0])
+            #expect(try await tablet.get("/jobs").status == 200)
+            let id = try #require(try await store.devices(of: Self.kim).last).id
+            #expect(try await device(web, "list", "--json").contains(id))
+            _ = try await device(web, "remove", id)
+            try await eventually("the tablet to be signed out") { try await tablet.get("/jobs").status == 303 }
+
+            for _ in 0...Authenticator.sessionsMax { _ = try await store.addCode(SignInCode(), for: Self.kim) }
+            #expect(try await store.devices(of: Self.kim).count == 1 + Authenticator.sessionsMax)
+            #expect(try await laptop.get("/jobs").status == 200)
+            let (rotated, expired) = (SignInCode(), SignInCode())
+            _ = try await store.addCode(rotated, for: Self.kim)
+            try await store.rotateToken(Self.kim, secret: "new", keeping: .zero)
+            _ = try await store.addCode(expired, for: Self.kim, lifetime: .zero)
+            for wrong in [rotated.text, expired.text, "a.typo"] {
+                let answer = try await anybody.post("/sign-in", "code=\(wrong)")
+                #expect(answer.status == 403 && !answer.text.contains("token"))
+            }
+            try await pages(web)
+        }
+    }
+
+    private func pages(_ web: HTTPFleet) async throws {
+        let form = FormEncoding.text(of: ["verb": "add device", "token": Self.kim])
+        let ada = try await browser(web).signedIn(web.addToken("ada", "view", "operate"))
+        #expect(try await ada.post("/action", form).status == 403)
+        #expect(try await ada.post("/action", "verb=remove+device&token=test-admin").status == 403)
+        try await Visitor.use(web.url) { visitor in
+            try await visitor.open("/devices?" + FormEncoding.text(of: ["name": Self.kim]), showing: "No browser")
+            try await visitor.click("Create a sign-in code")
+            try await visitor.wait("$('dialog svg')")
+            let link = try await "/sign-in#code=" + visitor.value("$('#secret').textContent")
+            // The first visit stands for the preview of a link.
+            for _ in 1...2 {
+                try await visitor.open("/activity", showing: "add device")
+                _ = try await visitor.tab.navigate(to: web.url + link)
+                try await visitor.wait("$('[name=code]')?.value")
+            }
+            try await visitor.click("Sign in")
+            try await visitor.sees(Self.kim, in: "body > footer")
+        }
+    }
+
+    @Test("An account of a real provider signs in as the token with its address, and no wrong answer does")
+    func accounts() async throws {
+        let provider = try Program.start(
+            ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"] ?? "python3",
+            ["\(Program.root)/Tests/Web/FleetWebTests/Resources/openid-provider.py", Self.site + "/sign-in/callback"])
+        defer { try? provider.signal(SIGKILL) }
+        try #require(
+            try await provider.awaitOutput(containing: "is ready", within: testTimeout), "\(provider.capturedOutput)")
+        let origin = String(try #require(provider.capturedOutput.firstMatch(of: #/http://127[\d.:]+/#)).0)
+        let settings = [
+            "GAIA_PAGES_URL": Self.site, "GAIA_OIDC_ISSUER": origin + "/o", "GAIA_OIDC_CLIENT_ID": "gaia",
+            "GAIA_OIDC_CLIENT_SECRET": "a+b %&c", "GAIA_PAGES_TIMEOUT_MS": "120000",
+        ]
+        try await HTTPFleet.use(workers: 0, settings: settings) { web in
+            func visit(_ claims: String = "{}") async throws -> (browser: FormClient, callback: String) {
+                _ = try await web.http.send("POST", origin + "/claims", body: claims)
+                let start = try await browser(web).get("/sign-in/account?next=/jobs")
+                let back = try await web.http.send("GET", start.header("Location") ?? "", authorization: nil)
+                return (
+                    browser(web, after: start), String(try #require(back.header("Location")).dropFirst(Self.site.count))
+                )
+            }
+            _ = try await web.addToken(Self.kim, "view")
+            #expect(try await browser(web).get("/sign-in").text.contains(Self.site + "/sign-in/account"))
+            for claims in ["{}", #"{"email": null}"#] {
+                let (stranger, (own, callback)) = try await (visit().browser, visit(claims))
+                for other in [stranger, browser(web)] { #expect(try await other.get(callback).status == 403) }
+                let answer = try await own.get(callback)
+                #expect(answer.header("Location") == "/jobs", "\(web.servers[0].process.capturedOutput)")
+                #expect(try await browser(web, after: answer).get("/jobs").text.contains("neil+7b@"))
+                #expect(try await own.get(callback).status == 403)
+            }
+            let flaws = [
+                #""forged": 1"#, #""iss": "x""#, #""aud": "x""#, #""aud": ["gaia", "x"]"#, #""nonce": "x""#,
+                #""exp": 1"#,
+                #""email_verified": false"#, #""email": "test-admin""#, #""email": "pupil@school.example""#,
+                #""email": "\u212Aim.o'neil+7b@school.example""#, #""email": null, "sub": "x""#,
+            ]
+            for flaw in flaws {
+                let (own, callback) = try await visit("{\(flaw)}")
+                #expect(try await own.get(callback).status == 403, "\(flaw)")
+            }
+            let (own, callback) = try await visit()
+            _ = try await provider.stop(grace: testTimeout)
+            #expect(try await own.get(callback).status == 503)
+        }
+    }
+}
