@@ -428,6 +428,8 @@ memory:
   user_bytes: 8388608
   # The size of each process's cache of vectors. With pgvector there is none.
   cache_bytes: 67108864
+  # A context leaves out memories that are less similar to its topic. The right value depends on the model.
+  min_similarity: 0.25
   # How long a search waits for the embedding of its query. Then it searches only the text.
   query_ms: 2000
   # How long the embedding of 32 memories can take.

@@ -8,15 +8,18 @@ package struct Memory: Codable, Sendable {
     package let tags: [String]
     package let metadata: RawJSON
     package let session, source: String?
-    package let createdAt: Date
+    package let createdAt, happenedAt: Date
     package let updatedAt, endedAt, accessedAt: Date?
     package let replacedBy: Int64?
     package let accesses: Int
     /// Only in the results of a search. It orders them, and means nothing across searches.
     package internal(set) var score: Double?
+    /// The cosine of its vector and that of the query, from -1 to 1. Nil if one of them has none.
+    package internal(set) var similarity: Double?
 
     enum CodingKeys: String, CodingKey {
-        case id, user, type, content, language, tags, metadata, session, source, accesses, score
+        case id, user, type, content, language, tags, metadata, session, source, accesses, score, similarity
+        case happenedAt = "happened_at"
         case createdAt = "created_at"
         case updatedAt = "updated_at"
         case endedAt = "ended_at"
@@ -59,6 +62,12 @@ package struct StoreParameters: JobParameters {
     package var tags: [String]?
     package var metadata: RawJSON?
     package var replaces: Int64?
+    package var happenedAt: Date?
+
+    enum CodingKeys: String, CodingKey {
+        case user, content, type, session, source, language, tags, metadata, replaces
+        case happenedAt = "happened_at"
+    }
 
     package init(user: String, content: String) { (self.user, self.content) = (user, content) }
 
@@ -73,8 +82,11 @@ package struct StoreParameters: JobParameters {
     package func validate() throws(InvalidParameters) {
         try Field.check(["user": user, "language": language])
         guard replaces ?? 1 > 0 else { throw InvalidParameters("'replaces' must be the id of a memory") }
-        try MemoryChange(content: content, type: type, session: session, source: source, tags: tags, metadata: metadata)
-            .validate()
+        try MemoryChange(
+            content: content, type: type, session: session, source: source, tags: tags, metadata: metadata,
+            happenedAt: happenedAt
+        )
+        .validate()
     }
 }
 
@@ -90,7 +102,15 @@ package struct MemoryChange: Codable, Sendable {
     var content, type, session, source: String?
     var tags: [String]?
     var metadata: RawJSON?
+    var happenedAt: Date?
 
+    enum CodingKeys: String, CodingKey {
+        case content, type, session, source, tags, metadata
+        case happenedAt = "happened_at"
+    }
+
+    /// The years 1900 to 2199, in seconds since 1970.
+    private static let times = -2_208_988_800.0..<7_258_118_400
     private static let metadataBytesMax = 4_000
 
     static let members: [String: JSONSchema] = [
@@ -100,6 +120,7 @@ package struct MemoryChange: Codable, Sendable {
         "metadata": .map(
             of: .any(), description: "your own data, at most \(metadataBytesMax) bytes; it is not searched"),
         "session": .string(description: "the session in which it was learned", lengthMax: Field.nameBytesMax),
+        "happened_at": .time(description: "when it happened; now when absent"),
         "source": .string(description: "where it comes from", lengthMax: Field.nameBytesMax),
     ]
 
@@ -109,6 +130,9 @@ package struct MemoryChange: Codable, Sendable {
         try Field.check(text: content, "content", bytesMax: Memory.contentBytesMax, "split it into single facts")
         try Field.check(["type": type], tags: tags)
         try Field.check(["session": session, "source": source].filter { $0.value != "" })
+        guard Self.times.contains(happenedAt?.timeIntervalSince1970 ?? 0) else {
+            throw InvalidParameters("'happened_at' must be in the years 1900 to 2199")
+        }
         guard let metadata = metadata?.text else { return }
         guard metadata.utf8.first == UInt8(ascii: "{"), metadata.utf8.count <= Self.metadataBytesMax else {
             throw InvalidParameters("'metadata' must be an object of at most \(Self.metadataBytesMax) bytes")
@@ -141,6 +165,12 @@ package struct SearchParameters: JobParameters {
     package var tags: [String]?
     package var since, until: Date?
     package var replaced: Bool?
+    package var similarityMin: Double?
+
+    enum CodingKeys: String, CodingKey {
+        case user, query, model, vector, mode, limit, type, session, tags, since, until, replaced
+        case similarityMin = "min_similarity"
+    }
 
     package init(user: String, query: String? = nil) { (self.user, self.query) = (user, query) }
 
@@ -158,8 +188,9 @@ package struct SearchParameters: JobParameters {
             "limit": .integer(description: "\(limitDefault) when absent", min: 1, max: limitRange.upperBound),
             "type": .string(lengthMax: Field.nameBytesMax), "session": .string(lengthMax: Field.nameBytesMax),
             "tags": Field.tags,
-            "since": .time(description: "stored at or after this time"),
-            "until": .time(description: "stored before it"),
+            "since": .time(description: "happened at or after this time"),
+            "until": .time(description: "happened before it"),
+            "min_similarity": .number(description: "leave out memories that are less similar", min: -1, max: 1),
             "replaced": .boolean(description: "also find memories that were replaced"),
         ], required: ["user", "query"])
 
@@ -174,6 +205,11 @@ package struct SearchParameters: JobParameters {
         try Field.check(["user": user, "type": type, "session": session, "model": model], tags: tags)
         guard Self.limitRange.contains(limit ?? 1) else {
             throw InvalidParameters("'limit' must be from 1 to \(Self.limitRange.upperBound)")
+        }
+        guard let similarityMin else { return }
+        guard (-1...1).contains(similarityMin) else { throw InvalidParameters("'min_similarity' must be from -1 to 1") }
+        guard query != nil, mode != .text else {
+            throw InvalidParameters("'min_similarity' needs a query or a topic, and the mode vector or fused")
         }
     }
 }

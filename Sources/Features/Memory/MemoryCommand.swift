@@ -63,12 +63,17 @@ struct MemoryCommand: AsyncParsableCommand {
                     "no memories were found for the user \(user.name) of the principal \(user.principal); for those of a token, add --principal token:NAME"
                 )
             }
+            let hasSimilarity = memories.contains { $0.similarity != nil }
             let rows = memories.map { memory in
                 let end = memory.endedAt == nil ? "" : "(replaced\(memory.replacedBy.map { " by \($0)" } ?? "")) "
-                let day = memory.createdAt.formatted(.iso8601.year().month().day())
-                return ["\(memory.id)", day, memory.type, memory.tags.joined(separator: ", "), end + memory.content]
+                let day = memory.happenedAt.formatted(.iso8601.year().month().day())
+                let similarity = hasSimilarity ? [memory.similarity.map { String(format: "%.2f", $0) } ?? ""] : []
+                let rest = [day, memory.type, memory.tags.joined(separator: ", "), end + memory.content]
+                return ["\(memory.id)"] + similarity + rest
             }
-            Terminal.print(Terminal.table(["id", "stored", "type", "tags", "content"], rows))
+            Terminal.print(
+                Terminal.table(
+                    (hasSimilarity ? ["id", "similarity"] : ["id"]) + ["happened", "type", "tags", "content"], rows))
         }
     }
 
@@ -88,11 +93,23 @@ struct MemoryCommand: AsyncParsableCommand {
         var language: String?
         @Option(name: .long, help: ArgumentHelp("A memory that is no longer true.", valueName: "id"))
         var replaces: Int64?
+        @Option(name: .long, help: "The session in which it was learned.")
+        var session: String?
+        @Option(
+            name: .long, help: ArgumentHelp("When it happened; default: now.", valueName: "time"),
+            transform: { text in
+                guard let time = RFC3339.date(text) else {
+                    throw ValidationError("give a time such as 2026-01-31T08:00:00Z")
+                }
+                return time
+            })
+        var happenedAt: Date?
 
         func run() async throws {
             try await user.withMemories(recording: ("add memory", "a user")) { store, principal in
                 var new = StoreParameters(user: user.name, content: content)
                 (new.type, new.tags, new.source, new.language, new.replaces) = (type, tag, source, language, replaces)
+                (new.session, new.happenedAt) = (session, happenedAt)
                 let output = try await store.store(new, as: principal)
                 Terminal.print("\(output.created ? "stored" : "already stored") as memory \(output.memory.id)")
             }
@@ -100,7 +117,7 @@ struct MemoryCommand: AsyncParsableCommand {
     }
 
     struct List: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "List a user's memories, the newest first.")
+        static let configuration = CommandConfiguration(abstract: "List a user's memories, the last stored first.")
 
         @OptionGroup var user: User
         @OptionGroup var filter: Filter
@@ -124,12 +141,14 @@ struct MemoryCommand: AsyncParsableCommand {
         var query: String
         @Option(name: .long, help: "How to search.")
         var mode = SearchParameters.Mode.fused
+        @Option(name: .long, help: "Leave out memories that are less similar, from -1 to 1.")
+        var minSimilarity: Double?
         @OptionGroup var filter: Filter
 
         func run() async throws {
             try await user.withMemories { store, principal in
                 var search = filter.parameters(user, query: query)
-                search.mode = mode
+                (search.mode, search.similarityMin) = (mode, minSimilarity)
                 let output = try await store.search(search, as: principal)
                 try filter.print(output.memories, or: output, user)
                 if let notice = output.notice, !filter.json { Terminal.error("\(notice)") }
@@ -145,6 +164,8 @@ struct MemoryCommand: AsyncParsableCommand {
         var about: String?
         @Option(name: .long, help: "The most tokens.")
         var budget = MemoryContext.budgetDefault
+        @Option(name: .long, help: "Leave out memories that are less similar; default: memory.min_similarity.")
+        var minSimilarity: Double?
 
         func validate() throws {
             guard MemoryContext.budgetRange.contains(budget) else {
@@ -154,8 +175,9 @@ struct MemoryCommand: AsyncParsableCommand {
 
         func run() async throws {
             try await user.withMemories { store, principal in
-                let context = try await store.context(
-                    SearchParameters(user: user.name, query: about), budget: budget, as: principal)
+                var search = SearchParameters(user: user.name, query: about)
+                search.similarityMin = minSimilarity
+                let context = try await store.context(search, budget: budget, as: principal)
                 for line in context.text.split(separator: "\n") { Terminal.print("\(String(line))") }
                 if let notice = context.notice { Terminal.error("\(notice)") }
             }

@@ -15,6 +15,7 @@ package struct MemorySettings: SettingGroup {
     package var principalBytesMax = 1 << 30
     package var userBytesMax = 8 << 20
     package var cacheBytes = 64 << 20
+    package var similarityMin = 0.25
     package var queryTimeout: Duration = .seconds(2)
     package var batchTimeout: Duration = .seconds(60)
     package var embedding = Embedding()
@@ -41,6 +42,9 @@ package struct MemorySettings: SettingGroup {
         .number(
             "memory.cache_bytes", \.cacheBytes, 0...1_099_511_627_776,
             "The size of each process's cache of vectors. With pgvector there is none."),
+        .ratio(
+            "memory.min_similarity", \.similarityMin,
+            "A context leaves out memories that are less similar to its topic. The right value depends on the model."),
         .duration(
             "memory.query_ms", \.queryTimeout, 1...60_000,
             "How long a search waits for the embedding of its query. Then it searches only the text."),

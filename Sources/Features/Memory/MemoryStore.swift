@@ -59,7 +59,7 @@ package final class MemoryStore: Sendable {
                 .text(new.language ?? settings.language), .textArray(new.tags ?? []), .text(new.metadata?.text ?? "{}"),
                 .text(new.session ?? ""), .text(new.source ?? ""), new.replaces.map { .int64($0) } ?? .null,
                 .int32(Int32(settings.memoriesMax)), .optional(job),
-            ] + quota(of: principal), as: principal
+            ] + quota(of: principal) + [.time(new.happenedAt)], as: principal
         ).single()
         return try StoreOutput(memory: Memory(row), created: row.get(1))
     }
@@ -73,7 +73,7 @@ package final class MemoryStore: Sendable {
                 change.tags.map { .textArray($0) } ?? .null, .optional(change.metadata?.text),
                 .optional(change.session),
                 .optional(change.source),
-            ] + quota(of: principal), as: principal
+            ] + quota(of: principal) + [.time(change.happenedAt)], as: principal
         ).single()
         guard try row.get(0, as: String?.self) != nil else { throw MemoryError.missing(id) }
         return try Memory(row)
@@ -104,7 +104,7 @@ package final class MemoryStore: Sendable {
         return memory
     }
 
-    /// A page of the memories that pass the filters, the newest first. This does not count as an access.
+    /// A page of the memories that pass the filters, the last stored first. This does not count as an access.
     ///
     /// - Parameter after: `next` of the page before.
     package func list(_ filter: SearchParameters, after: Int64? = nil, as principal: String) async throws -> MemoryPage
@@ -253,11 +253,14 @@ extension SearchParameters {
     /// The parameters of `gaia.memory_passes`.
     var filterValues: [PostgresValue] {
         [.optional(type), tags.map { .textArray($0) } ?? .null, .optional(session)]
-            + [since, until].map { $0.map { .timestamp(PostgresTimestamp($0)) } ?? .null } + [.bool(replaced ?? false)]
+            + [.time(since), .time(until), .bool(replaced ?? false)]
     }
 }
 
 extension PostgresValue {
+    fileprivate static func time(_ date: Date?) -> PostgresValue {
+        date.map { .timestamp(PostgresTimestamp($0)) } ?? .null
+    }
     fileprivate static func optional(_ text: String?) -> PostgresValue { text.map { .text($0) } ?? .null }
 }
 

@@ -64,7 +64,7 @@ struct MemoryTools: Sendable {
                 ])
             let lines = (answer["memories"]?.array ?? []).map { memory in
                 var members: [String: JSONValue] = [:]
-                for name in ["id", "content", "session", "created_at"] { members[name] = memory[name] }
+                for name in ["id", "content", "session", "happened_at", "similarity"] { members[name] = memory[name] }
                 return JSONValue.object(members).text()
             }
             let notice = answer["notice"]?.string.map { ["Notice: \($0)."] } ?? []

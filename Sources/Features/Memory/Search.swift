@@ -14,6 +14,18 @@ struct SearchScope: Sendable {
     func passes(_ id: Int64) -> Bool { ids.contains(id) == isFiltered }
 }
 
+/// A memory that a search has found.
+struct SearchHit: Sendable {
+    let id: Int64
+    var score = 0.0
+    /// The share of the query's words that it has.
+    var coverage = 0.0
+    var similarity: Double?
+
+    /// Without a vector, a shared word must do.
+    func isSimilar(atLeast minimum: Double) -> Bool { similarity.map { $0 >= minimum } ?? (coverage > 0) }
+}
+
 /// The answer to `GET /memories/context`.
 package struct MemoryContext: Encodable, Sendable {
     /// One line for each memory, to put into a prompt.
@@ -60,7 +72,7 @@ package struct MemoryContext: Encodable, Sendable {
     private static func line(_ memory: Memory) -> String {
         func day(_ date: Date) -> String { date.formatted(.iso8601.year().month().day()) }
         let source = memory.source?.replacing("]", with: ")")
-        let notes = [day(memory.createdAt), source, memory.endedAt.map { "outdated since \(day($0))" }]
+        let notes = [day(memory.happenedAt), source, memory.endedAt.map { "outdated since \(day($0))" }]
         // A line break in a memory must not look like the start of another.
         let line = "- [\(notes.compactMap(\.self).joined(separator: ", "))] \(memory.content)"
         return line.split(whereSeparator: \.isNewline).joined(separator: " ") + "\n"
@@ -70,6 +82,7 @@ package struct MemoryContext: Encodable, Sendable {
 extension MemoryStore {
     /// How many memories each of the two rankings contributes, at least.
     private static let candidates = 50
+    private static let hitsMax = SearchParameters.limitRange.upperBound
 
     /// - Parameter job: the job that searches. Its limits apply, and a deletion later removes the texts from its output.
     package func search(_ search: SearchParameters, as principal: String, job: JobContext? = nil) async throws
@@ -78,9 +91,9 @@ extension MemoryStore {
         try search.validate()
         var (output, ranked, owner) = try await rank(search, as: principal, job)
         let found = try await read(ranked.map(\.id), as: principal)
-        for (id, score) in ranked {
-            guard var memory = found[id] else { continue }
-            memory.score = score
+        for hit in ranked {
+            guard var memory = found[hit.id] else { continue }
+            (memory.score, memory.similarity) = (hit.score, hit.similarity)
             output.memories.append(memory)
         }
         if let job, let owner {
@@ -95,27 +108,34 @@ extension MemoryStore {
     /// The best memories about the query that fit into `budget` tokens. Without a query, the newest.
     package func context(_ search: SearchParameters, budget: Int, as principal: String) async throws -> MemoryContext {
         var search = search
-        search.limit = SearchParameters.limitRange.upperBound
+        search.limit = Self.hitsMax
         try search.validateFilters()
-        var (ids, notice): ([Int64], String?)
+        let hits: [SearchHit]
+        var notice: String?
         if search.query == nil {
-            (ids, notice) = (try await list(search, as: principal).memories.map(\.id), nil)
+            let values: [PostgresValue] = [.text(principal), .text(search.user), .int32(Int32(Self.hitsMax))]
+            hits = try await execute(SQL.latest, search.filterValues + values, as: principal).map {
+                try SearchHit(id: $0.get(0))
+            }
         } else {
             // A question can match the old fact better than the new one.
             search.replaced = true
             let (output, ranked, _) = try await rank(search, as: principal, nil)
-            (ids, notice) = (ranked.map(\.id), output.notice)
+            // A model knows little about an identifier, so a memory with all words of the topic stays.
+            let minimum = search.similarityMin ?? settings.similarityMin
+            (hits, notice) = (ranked.filter { $0.coverage >= 1 || $0.isSimilar(atLeast: minimum) }, output.notice)
         }
-        var context = MemoryContext(
-            ranked: ids, of: try await read(ids, withReplacements: true, as: principal), budget: budget)
+        var found = try await read(hits.map(\.id), withReplacements: true, as: principal)
+        for hit in hits { found[hit.id]?.similarity = hit.similarity }
+        var context = MemoryContext(ranked: hits.map(\.id), of: found, budget: budget)
         context.notice = notice
         count(accesses: context.memories)
         return context
     }
 
-    /// - Returns: the output without memories, the best ids, and the id of the user if there is one.
+    /// - Returns: the output without memories, the best hits, and the id of the user if there is one.
     private func rank(_ search: SearchParameters, as principal: String, _ job: JobContext?) async throws
-        -> (SearchOutput, [(id: Int64, score: Double)], owner: Int64?)
+        -> (SearchOutput, [SearchHit], owner: Int64?)
     {
         var output = SearchOutput(mode: search.mode ?? .fused)
         var query: (model: Int32, vector: [Double])?
@@ -126,25 +146,70 @@ extension MemoryStore {
             return (output, [], nil)
         }
         let limit = search.limit ?? SearchParameters.limitDefault
-        let count = max(limit, Self.candidates)
-        let usesText = output.mode != .vector
-        async let textRanks = usesText ? byText(search, scope, count, as: principal) : []
-        let vectorRanks =
-            if let query {
-                try await PostgresPool.$client.withValue(principal) {
-                    try await byVector(query.vector, query.model, scope, count)
-                }
-            } else { [Int64]() }
-        return (output, Array(Self.fuse([try await textRanks, vectorRanks]).prefix(limit)), scope.owner)
+        guard let query else { return (output, try await byText(search, scope, limit, as: principal), scope.owner) }
+        let (count, isFused) = (max(limit, Self.candidates), output.mode == .fused)
+        async let text = isFused ? byText(search, scope, count, as: principal) : []
+        let nearest = try await PostgresPool.$client.withValue(principal) {
+            try await byVector(query.vector, query.model, scope, count)
+        }
+        var all = Self.fuse(try await text, nearest, isCut: nearest.count == count)
+        if isFused { try await addNeighbours(to: &all, scope, as: principal) }
+        // Of equal scores, the newer memory is first.
+        let sorted = all.values.sorted { ($0.score, $0.id) > ($1.score, $1.id) }
+        var hits = Array(sorted.prefix(search.similarityMin == nil ? limit : Self.hitsMax))
+        try await addSimilarities(to: &hits, query.vector.map(Float.init), query.model, as: principal)
+        if let minimum = search.similarityMin { hits.removeAll { !$0.isSimilar(atLeast: minimum) } }
+        return (output, Array(hits.prefix(limit)), scope.owner)
     }
 
-    /// Reciprocal rank fusion with k = 60 (Cormack, Clarke and Büttcher, SIGIR 2009). Of equal scores, the newer memory is first.
-    static func fuse(_ rankings: [[Int64]]) -> [(id: Int64, score: Double)] {
-        var scores: [Int64: Double] = [:]
-        for ranking in rankings {
-            for (rank, id) in zip(1..., ranking) { scores[id, default: 0] += 1 / Double(60 + rank) }
+    /// Scales the scores of each ranking to 0...1, and adds them. Unlike ranks, scores tell a clear winner from a narrow one (Bruch, Gai
+    /// and Ingber, "An Analysis of Fusion Functions for Hybrid Retrieval", 2023).
+    ///
+    /// - Parameter isCut: whether more memories may follow `nearest`. Otherwise its last one can still be a good match.
+    static func fuse(_ text: [SearchHit], _ nearest: [VectorCache.Match], isCut: Bool) -> [Int64: SearchHit] {
+        var hits: [Int64: SearchHit] = [:]
+        // If no memory has a third of the query's words, the matches are mostly chance.
+        let weight = min(1, 3 * (text.map(\.coverage).max() ?? 0))
+        for var hit in text {
+            hit.score *= weight / max(text[0].score, .ulpOfOne)
+            hits[hit.id] = hit
         }
-        return scores.map { ($0.key, $0.value) }.sorted { ($0.score, $0.id) > ($1.score, $1.id) }
+        guard let best = nearest.first?.similarity, let last = nearest.last?.similarity else { return hits }
+        let floor = isCut ? last : min(0, last)
+        for (similarity, id) in nearest {
+            hits[id, default: SearchHit(id: id)].score +=
+                best > floor ? Double((similarity - floor) / (best - floor)) : 0
+            hits[id]?.similarity = rounded(similarity)
+        }
+        return hits
+    }
+
+    private static func rounded(_ similarity: Float) -> Double { (Double(similarity) * 10_000).rounded() / 10_000 }
+
+    /// In a dialogue, the turn with the answer is often next to the one with the words. So each memory also gets half the score of its
+    /// better neighbour.
+    private func addNeighbours(to hits: inout [Int64: SearchHit], _ scope: SearchScope, as principal: String)
+        async throws
+    {
+        var best: [Int64: Double] = [:]
+        for row in try await execute(SQL.neighbours, [.int64Array(Array(hits.keys))], as: principal) {
+            let (id, neighbour): (Int64, Int64) = try (row.get(0), row.get(1))
+            if scope.passes(neighbour) { best[neighbour] = max(best[neighbour] ?? 0, hits[id]?.score ?? 0) }
+        }
+        for (id, score) in best { hits[id, default: SearchHit(id: id)].score += score / 2 }
+    }
+
+    /// For the hits that were not among the nearest vectors.
+    private func addSimilarities(to hits: inout [SearchHit], _ query: [Float], _ model: Int32, as principal: String)
+        async throws
+    {
+        let ids = hits.filter { $0.similarity == nil }.map(\.id)
+        if ids.isEmpty { return }
+        var found: [Int64: Double] = [:]
+        for row in try await execute(SQL.vectorsOf, [.int64Array(ids), .int32(model)], as: principal) {
+            found[try row.get(0)] = Self.rounded(VectorCache.dot(try row.get(1, as: RealArray.self).numbers, query))
+        }
+        for index in hits.indices { hits[index].similarity = hits[index].similarity ?? found[hits[index].id] }
     }
 
     /// The vector of the query. Nil if there is none; then the output's notice says why.
@@ -218,14 +283,16 @@ extension MemoryStore {
     }
 
     private func byText(_ search: SearchParameters, _ scope: SearchScope, _ count: Int, as principal: String)
-        async throws -> [Int64]
+        async throws -> [SearchHit]
     {
         let values: [PostgresValue] = [.int64(scope.owner), .text(search.query ?? ""), .int32(Int32(count))]
-        return try await execute(SQL.searchText, search.filterValues + values, as: principal).map { try $0.get(0) }
+        return try await execute(SQL.searchText, search.filterValues + values, as: principal).map {
+            try SearchHit(id: $0.get(0), score: $0.get(1), coverage: $0.get(2))
+        }
     }
 
     private func byVector(_ vector: [Double], _ model: Int32, _ scope: SearchScope, _ count: Int) async throws
-        -> [Int64]
+        -> [VectorCache.Match]
     {
         guard scope.hasPgvector else {
             return try await cache.nearest(to: vector, model: model, in: scope, count: count, pool())
@@ -234,6 +301,6 @@ extension MemoryStore {
             .int64(scope.owner), .int32(model), .doubleArray(vector), .int64Array(Array(scope.ids)),
             .bool(scope.isFiltered), .int32(Int32(count)),
         ]
-        return try await execute(SQL.searchPgvector, values).map { try $0.get(0) }
+        return try await execute(SQL.searchPgvector, values).map { try (Float($0.get(1, as: Double.self)), $0.get(0)) }
     }
 }

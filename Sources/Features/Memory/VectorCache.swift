@@ -30,7 +30,7 @@ final class VectorCache: Sendable {
         mutating func remove(_ key: Key) { bytes -= entries.removeValue(forKey: key)?.bytes ?? 0 }
     }
 
-    private typealias Match = (product: Float, id: Int64)
+    typealias Match = (similarity: Float, id: Int64)
 
     private let state = Mutex(State())
     private let bytesMax: Int
@@ -43,16 +43,16 @@ final class VectorCache: Sendable {
 
     var bytes: Int { state.withLock(\.bytes) }
 
-    /// The ids of the nearest memories that pass the filters, the nearest first.
+    /// The nearest memories that pass the filters, the nearest first.
     func nearest(to vector: [Double], model: Int32, in scope: SearchScope, count: Int, _ pool: PostgresPool)
-        async throws -> [Int64]
+        async throws -> [Match]
     {
         let (key, query) = (Key(owner: scope.owner, model: model), vector.map(Float.init))
         func best(of entry: Entry, and others: [Match] = []) -> [Match] {
             Self.best(count, of: entry.vectors, near: query, in: scope, and: others)
         }
         if let entry = entry(key), entry.version >= scope.version, entry.removals >= scope.removals {
-            return best(of: entry).map(\.id)
+            return best(of: entry)
         }
         // Holding a connection bounds the number of users that are read at once.
         return try await pool.withConnection { session in
@@ -75,7 +75,7 @@ final class VectorCache: Sendable {
                 if entry.bytes > bytesMax { (earlier, entry.vectors) = (best(of: entry, and: earlier ?? []), [:]) }
             }
             keep(earlier == nil ? entry : nil, for: key)
-            return best(of: entry, and: earlier ?? []).map(\.id)
+            return best(of: entry, and: earlier ?? [])
         }
     }
 
@@ -122,7 +122,7 @@ final class VectorCache: Sendable {
     }
 
     /// The compiler cannot vectorize a plain loop, because that would change the order of the additions.
-    private static func dot(_ left: [Float], _ right: [Float]) -> Float {
+    static func dot(_ left: [Float], _ right: [Float]) -> Float {
         precondition(left.count == right.count, "the vectors of a model have one length")
         let whole = left.count / 16 * 16
         var sums = SIMD16<Float>.zero
@@ -140,7 +140,7 @@ final class VectorCache: Sendable {
 }
 
 /// A `real[]` without nulls. Its binary format is a header of 20 bytes, and then 4 bytes of length before each number.
-private struct RealArray: PostgresDecodable {
+struct RealArray: PostgresDecodable {
     let numbers: [Float]
 
     static func decode(_ cell: PostgresCell) throws(PostgresError) -> RealArray {

@@ -123,6 +123,10 @@ struct DashboardTests {
                 #expect(try await visitor.value("$('#events-state').textContent") == "")
                 _ = try await session.call("Network.setBlockedURLs", ["urls": [String]()])
                 try await visitor.sees("live", in: "#events-state")
+                // They go on when a refresh replaces what is around them.
+                try await visitor.value("window.list = $('#events'), $('#now').id = 'other'")
+                try await visitor.wait("$('#now')")
+                #expect(try await visitor.value("list.isConnected && $('#events-state').textContent !== ''") == "true")
             }
         }
     }

@@ -60,8 +60,97 @@ struct MemorySearchTests {
         }
     }
 
-    @Test("A memory that both rankings have comes before the first of either")
-    func fusion() { #expect(MemoryStore.fuse([[1, 3, 4], [2, 3]]).map(\.id) == [3, 2, 1, 4]) }
+    @Test("A word finds its memory, whatever stands around it")
+    func words() async throws {
+        try await Memories.use(.plain, { $0.embedding = .init() }) { memories in
+            var cases = [
+                "Mixes up numerator/denominator": ["denominators"],
+                "Thinks x<y implies negative numbers are bigger when y>0": ["negative numbers"],
+                "Edited src/app/main.py.": ["main.py", "app", "src/app/main.py"], "Ate 1/2 of it": ["1/2", "½"],
+                "Has 1 of 2, or 1/3": ["1/3"], "<script>alert()</script> &copy;": ["alert", "script", "copy"],
+                "See https://wiki.example.org/deploy?env=staging": ["wiki", "staging", "example.org"],
+                "Call reserveStock with 5kg": ["stock", "reservestock", "kg"],
+            ]
+            for (number, sign) in ##"!"#$%&'()*+,-./:;<=>?@[\]^_`{|}~—’→÷™"##.enumerated() {
+                cases["\(sign)left\(number)\(sign)right\(number)\(sign)"] = ["left\(number)", "right\(number)"]
+            }
+            var ids: [String: Int64] = [:]
+            for text in cases.keys { ids[text] = try await memories.add(text) }
+            for (text, queries) in cases {
+                for query in queries {
+                    #expect(try await memories.search(query).ids == [ids[text]], "\(query) in \(text)")
+                }
+            }
+        }
+    }
+
+    @Test("A clear winner of one ranking comes before a weak match of both, unless it has few of the words")
+    func fusion() {
+        func order(coverage: Double) -> [Int64] {
+            let text = [SearchHit(id: 1, score: 9, coverage: coverage), SearchHit(id: 3, score: 1, coverage: 0.1)]
+            let hits = MemoryStore.fuse(text, [(0.8, 2), (0.4, 3), (0.25, 1), (0.2, 4)], isCut: true)
+            return hits.values.sorted { $0.score > $1.score }.map(\.id)
+        }
+        #expect(order(coverage: 0.5) == [1, 2, 3, 4] && order(coverage: 0.2) == [2, 1, 3, 4])
+    }
+
+    @Test("The next turn of a dialogue is found too, but only in its session and within the filters")
+    func neighbours() async throws {
+        try await Memories.use { memories in
+            let question = try await memories.add("Any pets?") { ($0.session, $0.tags) = ("one", ["asked"]) }
+            try await memories.add("Elsewhere") { $0.session = "two" }
+            try await memories.add("Somebody else", user: "bo") { $0.session = "one" }
+            let answer = try await memories.add("A tortoise") { $0.session = "one" }
+            try await memories.add("Goodbye") { $0.session = "one" }
+            #expect(try await memories.search("pets").ids == [question, answer])
+            #expect(try await memories.search("pets") { $0.tags = ["asked"] }.ids == [question])
+            try await memories.add("A hare") { $0.replaces = answer }
+            #expect(try await memories.search("pets").ids == [question])
+        }
+    }
+
+    @Test(
+        "Results have their similarity, and a context has only related memories", arguments: Memories.Database.available
+    )
+    func similarity(_ database: Memories.Database) async throws {
+        try await Memories.use(database, { $0.similarityMin = 0.95 }) { memories in
+            func context(_ about: String) async throws -> [Int64] {
+                let search = SearchParameters(user: "ada", query: about)
+                return try await memories.store.context(search, budget: 1_000, as: Memories.principal).memories.map(
+                    \.id)
+            }
+            let cat = try await memories.add("cat")
+            for number in 0..<60 { try await memories.add("cat note\(number)") }
+            let far = try await memories.add("Boils coffee for all the kittens in room B17")
+            try await memories.embedAll()
+            let found = try await memories.search("kitten")
+            #expect(found.ids.contains(far) && found.memories.allSatisfy { $0.similarity != nil })
+            #expect(try await memories.search("kitten") { $0.similarityMin = 0.95 }.memories.map(\.similarity) == [1])
+            #expect(try await context("boiling point of tungsten") == [])
+            #expect(try await Set(context("kitten")) == [cat, far])
+        }
+    }
+
+    @Test("An imported memory has its own time in filters, contexts and repeats")
+    func imports() async throws {
+        try await Memories.use(.plain, { $0.embedding = .init() }) { memories in
+            func day(_ number: Double) -> Date { Date(timeIntervalSince1970: 86_400 * (number - 1)) }
+            let today = try await memories.add("Came early")
+            let second = try await memories.add("Came late") { $0.happenedAt = day(2) }
+            let first = try await memories.add("Came late") { $0.happenedAt = day(1) }
+            #expect(try await memories.add("Came late") { $0.happenedAt = day(2) } == second)
+            #expect(try await memories.search("late") { $0.until = day(2) }.ids == [first])
+            await #expect(throws: MemoryError.self) {
+                try await memories.store.change(first, MemoryChange(happenedAt: day(2)), as: Memories.principal)
+            }
+            _ = try await memories.store.change(first, MemoryChange(happenedAt: day(3)), as: Memories.principal)
+            let context = try await memories.store.context(
+                SearchParameters(user: "ada"), budget: 100, as: Memories.principal)
+            #expect(
+                context.memories.map(\.id) == [today, first, second]
+                    && context.text.hasSuffix("[1970-01-02] Came late\n"))
+        }
+    }
 
     @Test("A cache of any size follows what other processes add, change and delete", arguments: [0, 3_000, 1 << 20])
     func cache(bytesMax: Int) async throws {

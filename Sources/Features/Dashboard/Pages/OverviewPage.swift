@@ -27,7 +27,7 @@ extension DashboardPages {
                 <div id='alarms'>\(alarms(problems, atMost: Self.alarmsMax))</div>
                 \(lastHour(state))
                 \(HTML.section("Queues", "\(figures(frame))\(queues(frame, state))"))
-                <div class='columns'>\(workers)\(events)</div>\(checks(state, Self.findings(state)))
+                <div class='columns' id='now'>\(workers)\(events)</div>\(checks(state, Self.findings(state)))
                 """)
     }
 

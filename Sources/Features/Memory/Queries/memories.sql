@@ -2,12 +2,14 @@
 
 -- name: add
 -- $1 principal, $2 user, $3 type, $4 content, $5 language, $6 tags, $7 metadata, $8 session, $9 source, $10 the memory that it
--- replaces or null, $11 the most memories of a user, $12 the key of the job or null, $13 and $14 the quota
-select document, is_new from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text, $13, $14);
+-- replaces or null, $11 the most memories of a user, $12 the key of the job or null, $13 and $14 the quota, $15 when it happened or null
+select document, is_new
+from gaia.memory_add($1, $2, $3, $4, $5, $6, $7::text::json, $8, $9, $10::int8, $11, $12::text, $13, $14, $15::timestamptz);
 
 -- name: change
--- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source; $9 and $10 the quota
-select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text, $9, $10);
+-- $1 principal, $2 id; each of these or null: $3 type, $4 content, $5 tags, $6 metadata, $7 session, $8 source; $9 and $10 the quota;
+-- $11 when it happened or null
+select gaia.memory_change($1, $2, $3::text, $4::text, $5::text[], $6::text::json, $7::text, $8::text, $9, $10, $11::timestamptz);
 
 -- name: delete
 -- $1 principal; $2 user or $3 id
@@ -30,7 +32,7 @@ where m.id = any ($2::int8[] || array(select replaced_by from gaia.memory where 
   and (select principal from gaia.memory_user where id = m.owner) = $1;
 
 -- name: list
--- A page of a user's memories, the newest first.
+-- A page of a user's memories, the last one that was stored first.
 -- $1 to $6 the filters, $7 principal, $8 user, $9 below this id, $10 at most
 select gaia.memory_document(m)
 from gaia.memory m
@@ -38,6 +40,30 @@ where m.owner = (select id from gaia.memory_user where principal = $7 and name =
   and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
 order by m.id desc
 limit $10;
+
+-- name: latest
+-- The memories that have happened last.
+-- $1 to $6 the filters, $7 principal, $8 user, $9 at most
+select m.id
+from gaia.memory m
+where m.owner = (select id from gaia.memory_user where principal = $7 and name = $8) and m.length >= 0
+  and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
+order by m.happened_at desc, m.id desc
+limit $9;
+
+-- name: neighbours
+-- Pairs of a memory and the one just before or after it in its session.
+-- $1 ids
+select m.id, n.id as neighbour
+from gaia.memory m, lateral (
+    (select id from gaia.memory
+     where owner = m.owner and session = m.session and session <> '' and (happened_at, id) < (m.happened_at, m.id)
+     order by happened_at desc, id desc limit 1)
+    union all
+    (select id from gaia.memory
+     where owner = m.owner and session = m.session and session <> '' and (happened_at, id) > (m.happened_at, m.id)
+     order by happened_at, id limit 1)) n
+where m.id = any ($1::int8[]) and octet_length(m.session) > 0;
 
 -- name: accessed
 -- Adds to the access counts. It skips locked rows, so it cannot deadlock with a deletion. Returns the ids that it skipped.
@@ -73,28 +99,28 @@ where u.principal = $7 and u.name = $8;
 -- name: searchPgvector
 -- The nearest vectors, with pgvector. It takes the 300 whose signs differ least, from the index alone, and ranks these exactly.
 -- $1 owner, $2 model, $3 vector, $4 ids, $5 whether only these pass (or else all others), $6 at most
-select v.memory
+select v.memory, -(v.embedding::vector <#> (select $3::float8[]::vector)) as similarity
 from gaia.memory_vector v
 where v.model + 0 = $2 and v.memory = any (array(
     select memory from gaia.memory_vector
     where owner = $1 and model = $2 and (memory in (select unnest($4::int8[]))) = $5
     order by signs <~> (select gaia.memory_signs($3::float8[]::real[]))
     limit 300))
-order by v.embedding::vector <#> (select $3::float8[]::vector), v.memory desc
+order by similarity desc, v.memory desc
 limit $6;
 
 -- name: searchText
--- The memories that have any word of the query, the best first. The rank is BM25 with k1 = 1.2 and b = 0.75 (Robertson and Zaragoza,
+-- The memories that have any word of the query, the best first. The rank is BM25 with k1 = 1.2 and b = 0.3 (Robertson and Zaragoza,
 -- "The Probabilistic Relevance Framework", 2009). Memories are short, so a word counts once in each.
 -- The limits bound the work. Long words are usually the rare ones, and a word that thousands of memories have says little.
+-- `coverage` is the share of the query's words that a memory has.
 -- $1 to $6 the filters, $7 owner, $8 query, $9 at most
-with word as (
-    select word
-    from gaia.memory_user u, unnest(u.languages) language, unnest(gaia.memory_words(u.id, language, $8)) word
+with stem as materialized (
+    select language, word
+    from gaia.memory_user u, unnest(u.languages) language, unnest(gaia.memory_words(u.id, language, $8, true)) word
     where u.id = $7
-    group by word
-    order by length(word) desc, word
-    limit 32
+), word as (
+    select word from stem group by word order by length(word) desc, word limit 32
 ), hit as materialized (
     select hits.*
     from word, lateral (
@@ -105,11 +131,11 @@ with word as (
               and gaia.memory_passes(m, $1::text, $2::text[], $3::text, $4::timestamptz, $5::timestamptz, $6)
             limit 5000) m) hits
 )
-select id
+select id,
+    sum(ln(((select memories from gaia.memory_user where id = $7) + 1) / (found_in + 0.5)))
+        / (1.84 + 0.36::float8 * length / (select avg(length)::float8 from hit)) as score,
+    count(*)::float8 / (select least(32, count(*)) from stem group by language order by 1 limit 1) as coverage
 from hit
 group by id, length
-order by
-    sum(ln(((select memories from gaia.memory_user where id = $7) + 1) / (found_in + 0.5)))
-    / (1.3 + 0.9::float8 * length / (select avg(length)::float8 from hit)) desc,
-    id desc
+order by score desc, id desc
 limit $9;

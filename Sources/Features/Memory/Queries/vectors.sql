@@ -37,6 +37,10 @@ where owner = $1 and model = $2 and version > $3
 order by version
 limit $4;
 
+-- name: vectorsOf
+-- $1 ids, $2 model
+select memory, embedding from gaia.memory_vector where memory = any ($1::int8[]) and model + 0 = $2;
+
 -- name: vectorsSave
 -- $1 the key of the job, $2 ids, $3 their vectors, one after another
 select gaia.memory_save_vectors($1, $2, $3::float8[]::real[]);

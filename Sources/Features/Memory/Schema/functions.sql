@@ -4,14 +4,34 @@
 -- with the SQLSTATE GM and an HTTP status, such as GM404. No message contains the text of a memory.
 
 -- The stems of a text, each with the user's id in front. So the index finds a word of one user without reading those of others.
--- Chinese and Japanese have no spaces, so each of their characters counts as a word. The setting hides notices about long words.
-create or replace function gaia.memory_words(owner bigint, language text, content text) returns text[]
+-- PostgreSQL's parser would keep a path in one piece, and drop what looks like a tag. So it never sees punctuation.
+-- Two words that punctuation joins also count as one, such as main.py and 1/2. The setting hides notices about long words.
+create or replace function gaia.memory_words(owner bigint, language text, content text, is_query boolean default false) returns text[]
 language plpgsql stable set client_min_messages = warning as $$
+declare
+    pairs text[];
 begin
-    content := regexp_replace(normalize(content, nfkc), '[\u3040-\u30ff\u3400-\u9fff]', ' \& ', 'g');
+    -- The fraction slash becomes a slash, and soft hyphens go.
+    content := translate(normalize(regexp_replace(content, '[\u00bc-\u00be\u2150-\u215e\u2122]', ' \& ', 'g'), nfkc), U&'\2044\00ad', '/');
+    -- Chinese and Japanese have no spaces, so each of their characters counts as a word.
+    content := regexp_replace(content, '[\u3040-\u30ff\u3400-\u9fff]', ' \& ', 'g');
+    if not is_query and content ~ '[a-z][A-Z]|[0-9][A-Za-z]' then
+        -- Also the parts of reserveStock and 5kg.
+        content := content || ' ' || regexp_replace(content, '[a-z](?=[A-Z])|[0-9](?=[A-Za-z])', '\& ', 'g');
+    end if;
+    -- a/b/c becomes "a/b b/c c".
+    pairs := array(
+        select word from regexp_split_to_table(
+            regexp_replace(lower(content), '[./:_@-]([[:alnum:]]+)', '\& \1', 'g'), '[^[:alnum:]./:_@-]+|[./:_@-]{2,}') word
+        where word ~ '[[:alnum:]][./:_@-][[:alnum:]]');
+    if is_query then
+        -- 1/2 must not find each 1 and each 2.
+        content := regexp_replace(content, '\m[0-9]+(?:[./:][0-9]+)+\M', ' ', 'g');
+    end if;
+    content := regexp_replace(content, '[!-/:-@[-`{-~\u00a1-\u00bf\u00d7\u00f7\u200b\u2010-\u2bff\u3001\u3002\ufe0f]', ' ', 'g');
     return array(
         select distinct owner || ':' || left(word, 100)
-        from unnest(tsvector_to_array(to_tsvector(language::regconfig, content))) word);
+        from unnest(tsvector_to_array(to_tsvector(language::regconfig, content)) || pairs) word);
 end $$;
 
 -- Whether a memory passes the filters. A filter that is null passes all.
@@ -19,7 +39,7 @@ create or replace function gaia.memory_passes(
     m gaia.memory, type text, tags text[], session text, since timestamptz, until timestamptz, replaced boolean
 ) returns boolean
 language sql immutable as $$
-    select (m.type = type and m.tags @> tags and m.session = session and m.created_at >= since and m.created_at < until
+    select (m.type = type and m.tags @> tags and m.session = session and m.happened_at >= since and m.happened_at < until
         and (replaced or m.ended_at is null)) is not false
 $$;
 
@@ -29,7 +49,7 @@ language sql stable set timezone = 'UTC' as $$
         'id', m.id, 'user', (select name from gaia.memory_user where id = m.owner), 'type', m.type, 'content', m.content,
         'tags', m.tags, 'metadata', m.metadata, 'session', nullif(m.session, ''), 'source', nullif(m.source, ''),
         'language', m.language, 'created_at', m.created_at, 'updated_at', m.updated_at, 'ended_at', m.ended_at,
-        'replaced_by', m.replaced_by, 'accesses', m.accesses, 'accessed_at', m.accessed_at)
+        'happened_at', m.happened_at, 'replaced_by', m.replaced_by, 'accesses', m.accesses, 'accessed_at', m.accessed_at)
 $$;
 
 -- Notes that a job has the text of these memories. Returns those that still exist: the job must drop the others.
@@ -79,11 +99,11 @@ begin
     end if;
 end $$;
 
--- Stores a memory, unless the user has a current one with the same type and text.
+-- Stores a memory, unless the user has a current one with the same type and text, and with the same time if that is given.
 create or replace function gaia.memory_add(
     the_principal text, the_user text, the_type text, the_content text, the_language text, the_tags text[], the_metadata json,
     the_session text, the_source text, replaces bigint, memories_max integer, job_key text,
-    quota_memories bigint, quota_bytes bigint, out document json, out is_new boolean)
+    quota_memories bigint, quota_bytes bigint, the_time timestamptz, out document json, out is_new boolean)
 language plpgsql as $$
 declare
     hash constant bytea := sha256(convert_to(the_content, 'UTF8'));
@@ -116,17 +136,18 @@ begin
         return;
     end if;
 
-    select * into m from gaia.memory where owner = u.id and content_hash = hash and type = the_type and ended_at is null;
+    select * into m from gaia.memory
+    where owner = u.id and content_hash = hash and type = the_type and ended_at is null and (happened_at = the_time) is not false;
     is_new := not found;
     if is_new then
         if u.memories >= memories_max then
             raise exception 'the user has % memories; delete some, or raise memory.per_user', u.memories using errcode = 'GM409';
         end if;
         stems := gaia.memory_words(u.id, the_language, the_content);
-        insert into gaia.memory (owner, length, type, session, tags, language, source, metadata, content, content_hash, words)
+        insert into gaia.memory (owner, length, type, session, tags, language, source, metadata, content, content_hash, words, happened_at)
         values (
             u.id, cardinality(stems), the_type, the_session, the_tags, the_language, the_source, the_metadata, the_content, hash,
-            stems)
+            stems, coalesce(the_time, now()))
         returning * into m;
         insert into gaia.memory_pending (model, memory) select id, m.id from gaia.memory_model;
         update gaia.memory_user
@@ -145,7 +166,7 @@ begin
                 using errcode = 'GM409';
         end if;
         update gaia.memory set replaced_by = m.id where owner = u.id and ended_at is not null and replaced_by = replaces;
-        update gaia.memory set replaced_by = m.id, ended_at = coalesce(ended_at, now()) where id = replaces;
+        update gaia.memory set replaced_by = m.id, ended_at = coalesce(ended_at, the_time, now()) where id = replaces;
     end if;
     if job_key is not null then
         perform gaia.memory_note_job(job_key, u.id, array[m.id]);
@@ -156,7 +177,7 @@ end $$;
 -- Changes a memory. A null keeps the value. Returns null if the principal has no such memory.
 create or replace function gaia.memory_change(
     the_principal text, the_id bigint, the_type text, the_content text, the_tags text[], the_metadata json, the_session text,
-    the_source text, quota_memories bigint, quota_bytes bigint) returns json
+    the_source text, quota_memories bigint, quota_bytes bigint, the_time timestamptz) returns json
 language plpgsql as $$
 declare
     m gaia.memory;
@@ -180,15 +201,18 @@ begin
         the_content := null;
     end if;
     m.type := coalesce(the_type, m.type);
+    m.happened_at := coalesce(the_time, m.happened_at);
     select id into other from gaia.memory
-    where owner = m.owner and content_hash = m.content_hash and type = m.type and ended_at is null and id <> the_id;
+    where owner = m.owner and content_hash = m.content_hash and type = m.type and ended_at is null and id <> the_id
+      -- The same time, or none was given for either.
+      and (happened_at = m.happened_at or happened_at = created_at and m.happened_at = m.created_at);
     if found and m.ended_at is null then
         raise exception 'memory % already has this type and text; delete one of them', other using errcode = 'GM409';
     end if;
     update gaia.memory
     set type = m.type, content = m.content, content_hash = m.content_hash, words = m.words, length = cardinality(m.words),
         tags = coalesce(the_tags, tags), metadata = coalesce(the_metadata, metadata), session = coalesce(the_session, session),
-        source = coalesce(the_source, source), updated_at = now()
+        source = coalesce(the_source, source), happened_at = m.happened_at, updated_at = now()
     where id = the_id
     returning * into m;
     update gaia.memory_user set bytes = bytes + gaia.memory_bytes(m) - old_bytes where id = m.owner;

@@ -32,6 +32,7 @@ create table gaia.memory (
     type text not null,
     session text not null default '',
     created_at timestamptz not null default now(),
+    happened_at timestamptz not null default now(),
     -- When another memory replaced it, and the current memory in its place. That is null if it was deleted.
     ended_at timestamptz,
     replaced_by bigint,
@@ -48,7 +49,10 @@ create table gaia.memory (
     words text[] collate "C" not null
 ) with (fillfactor = 85);
 create index memory_owner on gaia.memory (owner, id);
-create unique index memory_repeat on gaia.memory (owner, content_hash, type) where ended_at is null;
+create unique index memory_repeat on gaia.memory (owner, content_hash, type, happened_at) where ended_at is null;
+create index memory_session on gaia.memory (owner, session, happened_at, id) where session <> '';
+-- The condition is always true. It keeps statements that do not name it from choosing this index.
+create index memory_time on gaia.memory (owner, happened_at, id) where length >= 0;
 create index memory_ended on gaia.memory (owner, replaced_by) where ended_at is not null;
 -- Without fastupdate, a search does not have to read a list of recent entries of all users.
 create index memory_words on gaia.memory using gin (words) with (fastupdate = off);

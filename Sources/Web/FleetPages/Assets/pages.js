@@ -69,7 +69,10 @@ async function load() {
   const focused = document.activeElement;
   showAges(next);
   extension?.prepare(next);
+  const kept = main.querySelectorAll("[data-keep]");
   update(main, next);
+  // A script holds on to these, so they must outlive the elements around them.
+  for (const part of kept) if (!part.isConnected) document.getElementById(part.id)?.replaceWith(part);
   if (focused !== document.activeElement) focused.focus({preventScroll: true});
   loadedAt = Date.now();
 }
