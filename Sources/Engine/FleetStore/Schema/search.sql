@@ -64,8 +64,10 @@ language plpgsql stable set enable_seqscan = off set enable_bitmapscan = off set
 declare
     few_jobs constant integer := 5000;
     few_subjects constant integer := 64;
-    -- The time is checked between steps. A step is small, because each of its jobs can need a read from the disk.
-    step integer := 500;
+    -- The time is checked between steps. Each job can need a read from the disk, so steps begin small, and grow while they are fast.
+    step_min constant integer := least(500, greatest(64, at_most + 1));
+    step integer := step_min;
+    step_began timestamptz;
     stop_at constant timestamptz := clock_timestamp() + time_limit;
 
     access constant jsonb := filter -> 'access';
@@ -174,6 +176,7 @@ begin
 
     counted := 0;
     loop
+        step_began := clock_timestamp();
         if filter ->> 'run' <> '' then
             -- Skips periods without jobs of the run.
             execute format(
@@ -204,6 +207,7 @@ begin
         at_time := case when one.size >= step then one.created_at end;
         at_hash := one.hash;
         exit when at_time is null or counted >= enough or clock_timestamp() >= stop_at;
+        step := case when clock_timestamp() - step_began < time_limit / 4 then least(500, step * 2) else step_min end;
     end loop;
 
     return query

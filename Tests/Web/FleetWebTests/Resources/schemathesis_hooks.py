@@ -53,7 +53,7 @@ def filter_failure(context, failure, case, response):
     is_twice = response.status_code == 422 and "is listed twice" in response.text
     after_rules = "wait for itself", "job: the idempotency key has", "but there is no subsystem"
     is_after_rule = response.status_code == 422 and any(map(response.text.count, after_rules))
-    rules = "bytes", "cannot stem", "'vector' and 'model'"
+    rules = "bytes", "cannot stem", "'vector' and 'model'", "years 1900 to", "'min_similarity' needs"
     is_memory_rule = case.path.startswith("/memories") and response.status_code in (400, 422) and any(map(response.text.count, rules))
     # A job waits either for a time or for a limit, and some names of limits are reserved.
     if response.status_code == 422 and any(map(response.text.count, ("'limit'", "'for_ms' is missing", "before a job starts"))):
