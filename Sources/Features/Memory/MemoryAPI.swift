@@ -143,7 +143,9 @@ extension HTTPCall {
         try checkUser(user)
         var filter = SearchParameters(user: user, query: target.query["about"])
         (filter.type, filter.session) = (target.query["type"], target.query["session"])
-        filter.tags = target.query["tags"]?.components(separatedBy: ",")
+        // Not by characters: a comma and a combining mark after it are one.
+        filter.tags = target.query["tags"]?.unicodeScalars.split(separator: ",", omittingEmptySubsequences: false)
+            .map { String($0) }
         (filter.since, filter.until) = try (time("since"), time("until"))
         filter.limit = try number("limit", SearchParameters.limitRange)
         filter.replaced = try value("replaced", "true or false") { Bool($0) }

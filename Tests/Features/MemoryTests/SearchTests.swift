@@ -138,7 +138,8 @@ struct MemorySearchTests {
             let today = try await memories.add("Came early")
             let second = try await memories.add("Came late") { $0.happenedAt = day(2) }
             let first = try await memories.add("Came late") { $0.happenedAt = day(1) }
-            #expect(try await memories.add("Came late") { $0.happenedAt = day(2) } == second)
+            let again = try await memories.add("Came late") { $0.happenedAt = day(2) }
+            #expect(again == second)
             #expect(try await memories.search("late") { $0.until = day(2) }.ids == [first])
             await #expect(throws: MemoryError.self) {
                 try await memories.store.change(first, MemoryChange(happenedAt: day(2)), as: Memories.principal)
