@@ -4,19 +4,19 @@ import PullWorkersFeature
 /// `session.task.v1`: a task for an AI coding session. Sessions claim it over HTTP; see docs/sessions.md.
 package struct SessionTask: JobParameters, Equatable {
     package static let type: JobType = "session.task.v1"
-    package static let schema = JSONSchema.object(
-        [
-            "title": .string(description: "one line that names the task", lengthMax: titleMax),
-            "instructions": .string(description: "what the session should do"),
-            "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: PullLimit.name),
-            "capabilities": .array(of: .string(lengthMax: PullLimit.name), description: "what the session must have"),
-            "paths": .array(
-                of: .string(lengthMax: pathMax),
-                description: "files and directories that it changes; tasks that overlap do not run at the same time"),
-            "estimate_minutes": .integer(
-                description: "how long it should take; only shown to the session", min: estimates.lowerBound,
-                max: estimates.upperBound),
-        ], required: ["title"], additional: false)
+    package static let schema = JSONSchema.object(members, required: ["title"], additional: false)
+    static let members: [String: JSONSchema] = [
+        "title": .string(description: "one line that names the task", lengthMax: titleMax),
+        "instructions": .string(description: "what the session should do"),
+        "lesson": .string(description: "the group of tasks that it belongs to", lengthMax: PullLimit.name),
+        "capabilities": .array(of: .string(lengthMax: PullLimit.name), description: "what the session must have"),
+        "paths": .array(
+            of: .string(lengthMax: pathMax),
+            description: "files and directories that it changes; tasks that overlap do not run at the same time"),
+        "estimate_minutes": .integer(
+            description: "how long it should take; only shown to the session", min: estimates.lowerBound,
+            max: estimates.upperBound),
+    ]
 
     package var title: String
     package var instructions: String?
@@ -69,6 +69,7 @@ package struct SessionTask: JobParameters, Equatable {
         estimateMinutes = try members.decodeIfPresent(Int.self, forKey: .estimateMinutes)
     }
 
+    /// `gaia.check_task` has the same rules for tasks from SQL.
     package func validate() throws(InvalidParameters) {
         let texts = [
             ("title", [title], Self.titleMax), ("lesson", lesson.map { [$0] } ?? [], PullLimit.name),

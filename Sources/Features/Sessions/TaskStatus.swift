@@ -30,7 +30,7 @@ extension FleetStore {
     }
 }
 
-/// Measures for how long tasks have been stuck.
+/// Measures for how long tasks have been stuck, and deletes old rows of `gaia.task_cursor`.
 final class TaskDuty: Duty {
     private let store: FleetStore
     private let record: LeadershipRecord
@@ -45,6 +45,7 @@ final class TaskDuty: Duty {
         record.measured(
             by: name,
             [("stuck_offer_seconds", "Age of the oldest task that no live session can take.", oldest / .seconds(1))])
+        try await store.pool.execute(SQL.taskCursorsExpire)
         return .seconds(10)
     }
 }
@@ -81,6 +82,9 @@ struct TaskStatus: StatusPart {
         }
         if let task = try text("path_task"), let name = try text("path_session") {
             return ("paths-in-use", "Its paths are used by the task \(task) on the session \(name).")
+        }
+        if let task = try text("reserving_task") {
+            return ("paths-in-use", "Its paths are reserved for the task \(task), which must run first.")
         }
         let free: Int = try row.get("free")
         if free == 0, try row.get("alone", as: Bool.self) {

@@ -33,6 +33,9 @@ struct MCPTests {
     @Test("All tools work, with and without a handshake, and the model hears of cancellations and drains")
     func tools() async throws { try await run("tools") }
 
+    @Test("Tasks come with answers and upstream summaries, follow-ups need a grant, and the model learns when to stop")
+    func followUps() async throws { try await run("follow_ups") }
+
     @Test("A session keeps its task after SIGKILL and a restart, and gives it back when it ends normally")
     func restarts() async throws { try await run("restarts") }
 

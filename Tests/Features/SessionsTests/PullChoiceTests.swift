@@ -107,6 +107,111 @@ struct PullChoiceTests {
         }
     }
 
+    @Test("Paths overlap if they differ only in case or Unicode form")
+    func folding() async throws {
+        try await PullLedger.with { pull in
+            let pairs = [("Src", "sRC/a"), ("caf\u{E9}", "CAFE\u{301}/a"), ("Straße", "STRASSE"), ("οδος", "ΟΔΟΣ")]
+            for (number, pair) in pairs.enumerated() {
+                try await pull.offer("a\(number)", paths: [pair.0])
+                try await pull.offer("b\(number)", paths: [pair.1])
+            }
+            try await pull.offer("other", paths: ["cafe"])
+            #expect(try await pull.keys(pull.session("me")) == ["a0", "a1", "a2", "a3", "other"])
+            #expect(try await pull.store.sessions().first?.jobs.first?.paths == ["Src"])
+        }
+    }
+
+    @Test("Later tasks do not take the paths that the most important task waits for", arguments: [0, 9])
+    func reservedPaths(priority: Int) async throws {
+        try await PullLedger.with { pull in
+            let me = try await pull.session("me")
+            try await pull.offer("running", paths: ["src/0"])
+            let running = try await pull.claim(me).head()
+            try await pull.offer("stuck", priority: 99, capabilities: ["gpu"], paths: ["."])
+            try await pull.offer("wide", priority: priority, paths: ["src"])
+            for number in 1...30 { try await pull.offer("\(number)", paths: ["src/\(number)"]) }
+            #expect(try await pull.keys(me) == [])
+            #expect(try await pull.value("select exists (select from gaia.task_cursor)") as Bool)
+            try await pull.offer("elsewhere", paths: ["docs"])
+            #expect(try await pull.keys(me) == ["elsewhere"])
+            try await pull.settle(running, by: me)
+            let wide = try await pull.claim(me)
+            #expect(wide.map(\.identity.key) == ["wide"])
+            try await pull.settle(wide.head(), by: me)
+            #expect(try await pull.keys(me) == (1...30).map { "\($0)" })
+        }
+    }
+
+    @Test("A second important task reserves its paths too, until it is cancelled")
+    func secondReservation() async throws {
+        try await PullLedger.with { pull in
+            let me = try await pull.session("me")
+            try await pull.offer("running", paths: ["a/0", "b/0"])
+            _ = try await pull.claim(me)
+            for path in ["a", "b"] { try await pull.offer(path, priority: 1, paths: [path]) }
+            for path in ["a/1", "b/1"] { try await pull.offer(path, paths: [path]) }
+            #expect(try await pull.keys(me) == [])
+            _ = try await pull.store.cancel(JobIdentity(subsystem: "session", key: "b"), reason: "no")
+            #expect(try await pull.keys(me) == ["b/1"])
+        }
+    }
+
+    @Test("A claim does not expire while its session waits for a person, unless the task is cancelled")
+    func waitingForPerson() async throws {
+        try await PullLedger.with { pull in
+            let me = try await pull.session("me")
+            for key in ["answered", "cancelled"] { try await pull.offer(key) }
+            _ = try await pull.claim(me)
+            func expire(_ claims: [TimedClaim]) async throws -> [String] {
+                let failure = JobFailure(.transient, code: "timeout", message: "no progress")
+                var keys: [String] = []
+                for claim in claims
+                where try await pull.store.expire(claim, with: failure, term: pull.term).state != nil {
+                    keys.append(claim.id.identity.key)
+                }
+                return keys
+            }
+            let before = try await pull.store.timedClaims(term: pull.term)
+            _ = try await pull.store.renew(me, lease: noTimeLimit, question: "Drop the table?")
+            let waiting = try await pull.store.timedClaims(term: pull.term)
+            #expect(try await expire(before + waiting) == [])
+            _ = try await pull.store.cancel(JobIdentity(subsystem: "session", key: "cancelled"), reason: "no")
+            #expect(try await expire(pull.store.timedClaims(term: pull.term)) == ["cancelled"])
+            _ = try await pull.store.answer(session: "me", with: "No, never")
+            #expect(try await expire(waiting) == [])
+            #expect(try await expire(pull.store.timedClaims(term: pull.term)) == ["answered"])
+        }
+    }
+
+    @Test("SQL and Swift refuse the same tasks")
+    func invalidTasks() async throws {
+        func list(_ count: Int) -> String { "\([String](repeating: "a", count: count))" }
+        func text(_ part: String, _ count: Int) -> String { "\"\(String(repeating: part, count: count))\"" }
+        var values = [
+            "null", "true", "0", "1", "1.5", "10080", "10081", "{}", "[]", "[1]", "[null]", list(100), list(101),
+        ]
+        var texts = ["", #"a\nb"#, "a/../b", "..a", "*", #"a\\b"#].map { text($0, 1) }
+        texts += [100, 101, 200, 201, 300, 301].map { text("é", $0) }
+        texts += [20, 21].map { text("a/.//", $0) }
+        values += texts + texts.map { "[\($0)]" }
+        var payloads = ["{}"] + values.map { #"{"title": \#($0)}"# }
+        for name in ["instructions", "lesson", "capabilities", "paths", "estimate_minutes", "path"] {
+            payloads += values.map { #"{"title": "t", "\#(name)": \#($0)}"# }
+        }
+        try await PullLedger.with { [payloads] pull in
+            for (key, payload) in payloads.enumerated() {
+                let isValid = (try? SessionTask.definition.prepare(Array(payload.utf8))) != nil
+                do {
+                    try await pull.ledger.pool.script(
+                        "select gaia.enqueue_known('session.task.v1', '\(payload)', '\(key)')")
+                    #expect(isValid, "\(payload)")
+                } catch let error as PostgresError {
+                    #expect(!isValid && error.message.contains("is not valid"), "\(payload): \(error)")
+                }
+            }
+        }
+    }
+
     @Test("A task that waits for its paths does not lend its age to newer tasks of its lesson")
     func blockedHead() async throws {
         try await PullLedger.with { pull in

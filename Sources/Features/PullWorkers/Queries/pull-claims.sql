@@ -29,7 +29,8 @@ select coalesce((
             select json_object_agg(t.name, gaia.pulled_step(t) order by t.number) from gaia.step t
             where t.key = c.key and t.subsystem = c.subsystem and t.finished_at is not null) end, '{}'),
         'notes', case when c.subsystem = any (s.choosing)
-            then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end
+            then coalesce(gaia.pull_details(c.subsystem, c.key) -> 'notes', '[]') else '[]' end,
+        'briefing', case when c.subsystem = any (s.choosing) then gaia.pull_briefing(c.key) end
     )::text order by c.taken_at, c.priority desc, c.turn)
     from gaia.pull_claim c
     where c.worker = r.worker and c.epoch = r.epoch
@@ -173,12 +174,15 @@ on conflict on constraint pull_receipt_pkey do update set verb = excluded.verb, 
 select set_config('synchronous_commit', 'off', true), gaia.settle_pulled($1, $2, $3, $4, $5)::text;
 
 -- name: pullClaims
--- All claims of live pull workers, for the leader that watches their time limits.
+-- All claims of live pull workers, for the leader that watches their time limits. Each moment of waiting for a person counts as a report.
 -- $1 term
-select c.subsystem, c.key, c.token, c.worker, c.epoch, gaia.last_report(c.progress, c.steps, c.steps_started) as last_report,
+select c.subsystem, c.key, c.token, c.worker, c.epoch,
+    case when p.question is not null and gaia.waits_for_person(p, c.subsystem, c.key) then now()::text
+        else gaia.last_report(c.progress, c.steps, c.steps_started) end as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = c.subsystem), 600000) as limit_ms,
     (date_part('epoch', c.deadline_at - c.claimed_at) * 1000)::int8 as deadline_ms
 from gaia.worker w
+cross join lateral (select * from gaia.pull_worker where worker = w.id offset 0) p
 cross join lateral (select * from gaia.pull_claim where worker = w.id and epoch = w.epoch offset 0) c
 where w.mode = 'remote' and w.state <> 'gone' and exists (select from gaia.leader where term = $1);
 
@@ -187,7 +191,9 @@ where w.mode = 'remote' and w.state <> 'gone' and exists (select from gaia.leade
 -- $1 term, $2 subsystem, $3 key, $4 the last report, $5 whether progress does not matter
 select w.name
 from gaia.job j join gaia.worker w on w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone'
-where j.subsystem = $2 and j.key = $3 and ($5::bool or gaia.last_report(j.progress, j.steps, j.steps_started) = $4::text)
+where j.subsystem = $2 and j.key = $3
+  and ($5::bool or gaia.last_report(j.progress, j.steps, j.steps_started) = $4::text
+      and not (select gaia.waits_for_person(p, j.subsystem, j.key) from gaia.pull_worker p where worker = w.id))
   and exists (select from gaia.leader where term = $1);
 
 -- name: pullTidy

@@ -1,6 +1,6 @@
 -- How pull workers get jobs from gaia.backlog, and give them back. One call serves the requests of many workers.
 
--- A feature that makes its own choice among the jobs of its subsystem defines gaia.own_details and gaia.own_note.
+-- A feature that makes its own choice among the jobs of its subsystem defines gaia.own_details, gaia.own_briefing and gaia.own_note.
 create or replace function gaia.pull_details(the_subsystem text, the_key text) returns jsonb
 language plpgsql stable as $$
 begin
@@ -9,6 +9,20 @@ begin
     end if;
     return null;
 end $$;
+
+-- A statement cannot name gaia.own_briefing, which does not exist without such a feature.
+create or replace function gaia.pull_briefing(the_key text) returns json
+language plpgsql stable as $$
+begin
+    return gaia.own_briefing(the_key);
+end $$;
+
+-- Whether the claim limit of a job is suspended, because its worker waits for a person. A cancelled job needs no answer.
+create or replace function gaia.waits_for_person(p gaia.pull_worker, the_subsystem text, the_key text) returns boolean
+language sql stable as $$
+    select p.question is not null and p.answer is null
+        and not exists (select from gaia.cancellation where subsystem = the_subsystem and key = the_key)
+$$;
 
 create or replace function gaia.pull_note(the_subsystem text, the_key text, the_worker bigint, note text) returns void
 language plpgsql as $$

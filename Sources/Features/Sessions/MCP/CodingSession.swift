@@ -1,3 +1,4 @@
+import Digests
 import FleetHost
 import FleetModel
 import FleetStore
@@ -183,7 +184,7 @@ actor CodingSession {
             case "busy": return "No task, because you are busy. To end that, call set_busy with 0 minutes."
             case "waiting":
                 return "No task, because you wait for a person. To end that, call ask_person with an empty question."
-            default: return "No task is available. Call next_task again to keep waiting."
+            default: return TaskCounts(try await client.send("/v1/sessions/tasks", nil)).advice
             }
         }
     }
@@ -195,7 +196,40 @@ actor CodingSession {
         {
             task[name] = job[name]
         }
+        if case .object(let briefing)? = job["briefing"] {
+            for (name, value) in briefing where value != .array([]) && value != .number(0) { task[name] = value }
+        }
         return JSONValue.object(task).text()
+    }
+
+    /// Enqueues a task, with the grants of the token. It is a child of the current task, so it gets that one's subject and run.
+    ///
+    /// - Parameter after: nil for the current task, if there is one.
+    func add(_ payload: [String: JSONValue], after: JSONValue?, priority: JSONValue?) async throws -> String {
+        try await taskLock.withPermit(within: Self.lockWait) {
+            try await renew()
+            guard loss == nil, claim?.cancelReason == nil else { throw MCPTool.Failure("No task was added.") }
+            var payload = payload
+            if payload["lesson"] == nil { payload["lesson"] = claim?.job["payload"]?["lesson"] }
+            let after: JSONValue = after ?? .array(claim.map { [JSONValue.string($0.id)] } ?? [])
+            var job: [String: JSONValue] = ["type": .string(SessionTask.type.name), "payload": .object(payload)]
+            job["priority"] = priority
+            // A repeated call gets the same key, also in a later attempt.
+            let call = JSONValue.array([.string(claim?.id ?? profile.name), .object(job), after])
+            let key = "task-\(Digest.sha256(call.text()).prefix(20))"
+            job["key"] = .string(key)
+            var (path, body) = ("/v1/jobs", job)
+            if let claim, let owner = registration?.owner {
+                path = "/v1/workers/\(owner.worker)/enqueue"
+                body = ["epoch": .number(Double(owner.epoch)), "jobs": .array([.object(job)])]
+                for name in ["id", "token"] { body[name] = claim.job[name] }
+            }
+            if after != .array([]) { body["after"] = after }
+            let response = try await client.send(path, Array(JSONValue.object(body).text().utf8))
+            let id = JobIdentity(subsystem: SessionTask.type.subsystem, key: key)
+            if response["status"]?.string == "duplicate" { return "You have added \(id) before." }
+            return "Added \(id)" + (body["after"] == nil ? "." : ", which waits for \(after.text()).")
+        }
     }
 
     /// Sends progress or an outcome, and returns the task's new state.
@@ -255,7 +289,7 @@ actor CodingSession {
         question = text
         let deadline = ContinuousClock.now + .seconds(waitSeconds)
         try await renew()
-        while question == text, ContinuousClock.now < deadline {
+        while question == text, loss == nil, claim?.cancelReason == nil, ContinuousClock.now < deadline {
             try await Task.sleep(for: Self.interval)
             try await renew()
         }

@@ -29,13 +29,13 @@ extension CodingSession {
     }
 
     nonisolated var tools: [MCPTool] {
-        [nextTool, progressTool, finishTool, giveBackTool, listTool, askTool, busyTool].map(withNotices)
+        [nextTool, progressTool, finishTool, giveBackTool, addTool, listTool, askTool, busyTool].map(withNotices)
     }
 
     /// Puts the notices before a tool's result, and adds advice to its errors.
     private nonisolated func withNotices(_ tool: MCPTool) -> MCPTool {
-        MCPTool(name: tool.name, description: tool.description, parameters: tool.parameters, required: tool.required) {
-            arguments in
+        var wrapped = tool
+        wrapped.run = { arguments in
             var (text, isError) = ("", false)
             do { text = try await tool.run(arguments) } catch { (text, isError) = (Self.explain(error), true) }
             // A cancelled call gets no response, so its notices must wait for the next one.
@@ -44,6 +44,7 @@ extension CodingSession {
             if isError { throw MCPTool.Failure(text) }
             return text
         }
+        return wrapped
     }
 
     private static func explain(_ error: any Error) -> String {
@@ -72,8 +73,10 @@ extension CodingSession {
         MCPTool(
             name: "next_task",
             description: """
-                Take the next task, or get your current task again. Read its notes: they are from sessions that worked on it before.
+                Take the next task, or get your current task again. Read its notes from earlier sessions, their questions with the \
+                answers of people, and the summaries of its upstream tasks. If there is no task, the result says whether to stop.
                 """,
+            hints: [],
             parameters: ["wait_seconds": Self.waitSchema]
         ) { try await self.nextTask(waitSeconds: Self.wait($0)) }
     }
@@ -85,6 +88,7 @@ extension CodingSession {
                 Report progress after each step. Without a report for the task's claim_limit_ms (usually 10 minutes), another \
                 session gets the task and your notes.
                 """,
+            hints: [],
             parameters: [
                 "id": Self.idSchema, "log": Self.logSchema,
                 "note": .string(description: "what is done, and what is left", lengthMax: PullLimit.note),
@@ -100,9 +104,11 @@ extension CodingSession {
     private nonisolated var finishTool: MCPTool {
         MCPTool(
             name: "finish_task", description: "Finish your task, as a success or a failure.",
+            hints: [.destructive, .idempotent],
             parameters: [
                 "id": Self.idSchema, "log": Self.logSchema,
-                "summary": .string(description: "what you did, or what went wrong"),
+                "summary": .string(
+                    description: "what you did, or what went wrong; the tasks that wait for this one get it"),
                 "outcome": .string(
                     description: "a failed task is tried again while it has attempts left; an impossible one is not",
                     values: ["succeeded", "failed", "impossible"]),
@@ -124,6 +130,7 @@ extension CodingSession {
         MCPTool(
             name: "give_back_task",
             description: "Give your task back, so that another session can take it. This does not count as a failure.",
+            hints: [.idempotent],
             parameters: [
                 "id": Self.idSchema,
                 "reason": .string(description: "why, and what the next session must know", lengthMax: PullLimit.note),
@@ -131,9 +138,32 @@ extension CodingSession {
         ) { try await self.send(.release, $0, ["note": .string($0.text("reason"))]) }
     }
 
+    private nonisolated var addTool: MCPTool {
+        let options: [String: JSONSchema] = [
+            "after": .array(
+                of: .string(), description: "ids of tasks that must succeed first; your task when absent, [] for none"),
+            "priority": .integer(description: "0 when absent", min: -100, max: 100),
+        ]
+        return MCPTool(
+            name: "add_task",
+            description: """
+                Create a follow-up task for any session. Write its instructions so that they are clear without this conversation. \
+                Call it before finish_task: by default, the new task is in your task's lesson and starts when yours has succeeded.
+                """,
+            hints: [.idempotent], parameters: SessionTask.members.merging(options) { $1 }, required: ["title"]
+        ) { arguments in
+            func value(_ name: String) throws -> JSONValue? { try arguments[name].map { try JSONValue(Array($0)) } }
+            var payload: [String: JSONValue] = [:]
+            for name in SessionTask.members.keys { payload[name] = try value(name) }
+            return try await self.add(payload, after: value("after"), priority: value("priority"))
+        }
+    }
+
     private nonisolated var listTool: MCPTool {
-        MCPTool(name: "list_sessions", description: "See what the other sessions work on, and which paths they change.")
-        { _ in
+        MCPTool(
+            name: "list_sessions", description: "See what the other sessions work on, and which paths they change.",
+            hints: [.readOnly, .idempotent]
+        ) { _ in
             let others = try await self.others()
             let workingFirst = others.filter { $0["jobs"]?[0] != nil } + others.filter { $0["jobs"]?[0] == nil }
             let lines = workingFirst.prefix(Self.sessionsMax).map { session -> String in
@@ -150,9 +180,10 @@ extension CodingSession {
         MCPTool(
             name: "ask_person",
             description: """
-                Ask an operator of the fleet, and wait for the answer. You get no new task until then. A new question replaces \
-                the last one, and an empty one withdraws it.
+                Ask an operator of the fleet, and wait for the answer. Until then you keep your task and get no new one. Later sessions \
+                see the question and the answer with the task. A new question replaces the last one, and an empty one withdraws it.
                 """,
+            hints: [.openWorld],
             parameters: ["question": .string(lengthMax: PullLimit.note), "wait_seconds": Self.waitSchema],
             required: ["question"]
         ) { arguments in
@@ -161,7 +192,7 @@ extension CodingSession {
             }
             return """
                 No answer yet. Ask the same question again to keep waiting, or do other work: the answer comes with a later \
-                result. Keep reporting progress on your task. A person can answer with: gaia session answer '\(await self.name)' TEXT
+                result. Your claim does not expire meanwhile. A person can answer with: gaia session answer '\(await self.name)' TEXT
                 """
         }
     }
@@ -170,6 +201,7 @@ extension CodingSession {
         MCPTool(
             name: "set_busy",
             description: "Take no new tasks for a while, because you have other work. You keep your current task.",
+            hints: [],
             parameters: [
                 "minutes": .integer(description: "0 makes you ready again", min: 0, max: Self.busyMinutes.upperBound)
             ],

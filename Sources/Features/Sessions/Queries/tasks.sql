@@ -25,8 +25,62 @@ limit 20;
 select t.priority = 2000 as alone, u.key as path_task,
     (select w.name from gaia.backlog b join gaia.worker w on w.id = b.worker where b.key = u.key and b.subsystem = 'session')
         as path_session,
+    (select key from gaia.path_reservers(t, gaia.reserving_tasks(array(select h from gaia.task_heads() h), gaia.has_limits('session')))
+        limit 1) as reserving_task,
     (select s.reason from gaia.stuck_bucket s where s.bucket = t.bucket) as stuck,
     case when gaia.is_recent(t.since, a.wait) and gaia.is_preferred(t, a.wait) then t.lesson end as reserved_for,
     (select count(*) from gaia.free_session w where gaia.can_run(w, t, '0')) as free
 from gaia.ready_task t, gaia.path_user(t) as u (key), (select $2::int8 * interval '1 millisecond') as a (wait)
 where t.key = $1;
+
+-- name: taskCounts
+-- `TaskCounts` in openapi.json. The state of jobs has no index, so each stage comes from the table in which its tasks wait.
+-- $1 the most to count in a stage
+with stuck as materialized (
+    select bucket from gaia.stuck_bucket
+), staged (stage, key) as not materialized (
+    select 'running', key from gaia.backlog where subsystem = 'session' and taken_at is not null
+    union all
+    select 'ready', t.key from gaia.task_heads() h, lateral (select key from gaia.ready_task where bucket = h.bucket offset 0) t
+    where h.bucket <> all (array(select bucket from stuck))
+    union all
+    select 'ready', key from gaia.backlog where limit_name is not null and subsystem = 'session' and state = 'limited'
+    union all
+    select 'stuck', t.key from stuck s, lateral (select key from gaia.ready_task where bucket = s.bucket offset 0) t
+    union all
+    select 'scheduled', key from gaia.backlog where subsystem = 'session' and state = 'away'
+    union all
+    select 'scheduled', key from gaia.scheduled_job s
+    where subsystem = 'session' and due_at + '0' < gaia.never()
+      and not exists (select from gaia.backlog where key = s.key and subsystem = 'session' offset 0)
+    union all
+    select 'waiting', key
+    from (select distinct key from gaia.dependency where subsystem = 'session' and state = 'waiting' and not is_call order by key) d
+    where not exists (select from gaia.dependency where subsystem = 'session' and key = d.key and state = 'blocked' offset 0)
+    union all
+    select 'blocked', key
+    from (select distinct key from gaia.dependency where subsystem = 'session' and state = 'blocked' and not is_call order by key) d
+    union all
+    select 'waiting', key from gaia.backlog
+    where subsystem = 'session' and state in ('new', 'behind')
+      and group_name <> all (array(select group_name from gaia.backlog where subsystem = 'session' and state = 'blocked'))
+    union all
+    select 'blocked', b.key from gaia.backlog f, lateral (
+        select key from gaia.backlog where subsystem = 'session' and group_name = f.group_name and state in ('new', 'behind') offset 0) b
+    where f.subsystem = 'session' and f.state = 'blocked'
+    union all
+    select 'discarded', key from gaia.discarded_job where subsystem = 'session'
+    union all
+    select 'indeterminate', key from gaia.indeterminate_job where subsystem = 'session'
+)
+select (jsonb_object_agg(s.stage, (
+    select count(*) from (
+        select from (select key from staged where stage = s.stage offset 0) t
+        where (select finished_at is null or state = s.stage from gaia.job where subsystem = 'session' and key = t.key)
+        limit $1::int8) t))
+    || jsonb_build_object('paused', exists (select from gaia.pause where scope in ('*', 'session', 'session.task.v1'))))::text
+from unnest('{running, ready, scheduled, waiting, stuck, blocked, discarded, indeterminate}'::text[]) as s (stage);
+
+-- name: taskCursorsExpire
+delete from gaia.task_cursor
+where ctid = any (array(select ctid from gaia.task_cursor where not gaia.is_recent(created_at, '5 minutes') for update skip locked));

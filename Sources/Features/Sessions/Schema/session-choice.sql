@@ -58,33 +58,132 @@ begin
             limit 1));
 end $$;
 
--- The oldest task of a bucket whose paths are free and whose subject is not at a limit. All null if there is none.
-create or replace function gaia.first_open_task(head gaia.ready_task, has_limits boolean) returns gaia.ready_task
+-- The ten most important tasks that have paths and that a ready session can take. Each reserves its paths against lower priorities.
+-- The first also reserves them against its own priority, so it is returned with the next higher one.
+create or replace function gaia.reserving_tasks(heads gaia.ready_task[], has_limits boolean) returns gaia.ready_task[]
+language plpgsql as $$
+declare
+    tasks gaia.ready_task[] := '{}';
+    most integer;
+begin
+    -- If all have one priority, only the first matters.
+    foreach most in array (
+        select case when min(priority) = max(priority) then '{1, 10}'::integer[] when count(*) > 0 then '{10}' else '{}' end
+        from unnest(heads) where paths <> '{}')
+    loop
+        tasks := array(
+            select t
+            from (
+                select t
+                from (
+                    select bucket from (select * from unnest(heads) where paths <> '{}' order by priority desc, since, turn offset 0) h
+                    where h.capabilities = '{}'
+                       or exists (select from gaia.live_session w where w.status = 'ready' and w.capabilities @> h.capabilities)
+                    limit most
+                ) h
+                cross join lateral (
+                    select t, priority, since, turn from gaia.ready_task t where bucket = h.bucket order by since, turn limit most) n
+                order by priority desc, since, turn
+                offset 0
+            ) n
+            where (select finished_at is null and coalesce(deadline_at > now(), true)
+                    from gaia.job where subsystem = 'session' and key = (t).key)
+              and (not has_limits or (gaia.limit_room('session', null, (t).subject)).room > 0)
+            limit most);
+        if tasks <> '{}' then
+            tasks[1].priority := tasks[1].priority + 1;
+            exit;
+        end if;
+    end loop;
+    return tasks;
+end $$;
+
+-- The tasks that have reserved a path of this one.
+create or replace function gaia.path_reservers(t gaia.ready_task, reserving gaia.ready_task[]) returns setof gaia.ready_task
+language sql immutable as $$
+    select * from unnest(reserving) r where r.priority > t.priority and r.key <> t.key and (r.paths && t.prefixes or r.prefixes && t.paths)
+$$;
+
+-- For each bucket: the task with which a search begins, and the paths for which all tasks before it wait. No row if all its tasks wait.
+create or replace function gaia.search_starts(heads gaia.ready_task[], reserving gaia.ready_task[])
+returns table (task gaia.ready_task, skipped text[])
+language plpgsql stable rows 20 set enable_sort = off as $$
+declare
+    -- A cursor can be past the most important task, which its own reservation must not hold up.
+    open_bucket uuid;
+    -- Each reserved path, with the highest priority that reserves it.
+    reserved jsonb;
+begin
+    if not exists (select from gaia.task_cursor order by bucket limit 1) then
+        return query select h, '{}'::text[] from unnest(heads) h;
+        return;
+    end if;
+    open_bucket := case when gaia.path_user(reserving[1]) is null then reserving[1].bucket end;
+    reserved := (select jsonb_object_agg(p, r.priority order by r.priority) from unnest(reserving) r, unnest(r.paths) p);
+    return query
+    select n.t, coalesce(c.paths, '{}')
+    from unnest(heads) h
+    left join lateral (
+        select * from gaia.task_cursor c
+        where c.bucket = h.bucket and h.bucket is distinct from open_bucket and not exists (
+            select from unnest(c.paths) p
+            where case when (reserved -> p)::integer > h.priority then false
+                else not exists (select from gaia.used_path where path = p offset 0) end
+            offset 0)
+        order by c.since desc, c.turn desc
+        limit 1
+    ) c on true
+    cross join lateral (
+        select h as t where c.since is null
+        union all
+        (select t from gaia.ready_task t
+        where c.since < 'infinity' and t.bucket = h.bucket and (t.since, t.turn) >= (c.since, c.turn) order by t.since, t.turn limit 1)
+    ) n;
+end $$;
+
+-- From a row of gaia.search_starts on, the oldest task of a bucket whose paths are free and whose subject is not at a limit. All null if
+-- there is none. If the caller has the lock of the backlog, a long search leaves a cursor.
+create or replace function gaia.first_open_task(
+    task gaia.ready_task, skipped text[], reserving gaia.ready_task[], has_limits boolean, has_lock boolean) returns gaia.ready_task
 language plpgsql set enable_sort = off as $$
 declare
-    task gaia.ready_task := head;
+    -- A cursor with few paths stays valid for long. So the first rounds skip the paths of one task each, and later ones all used paths.
+    narrow_rounds integer := 8;
     closed text[] := '{}';
-    used_paths jsonb;
-    used_prefixes jsonb;
-    is_free boolean := head.paths = '{}' or gaia.path_user(head) is null;
+    held gaia.ready_task;
+    blocking text[];
+    skipped_paths jsonb;
+    skipped_prefixes jsonb;
 begin
     while task.key is not null loop
-        if is_free then
+        blocking := case when task.paths <> '{}' then coalesce(
+            (select paths from gaia.path_reservers(task, reserving) limit 1),
+            (select array_agg(path collate "default") from gaia.used_path where key = (select gaia.path_user(task)))) end;
+        if blocking is null then
             exit when not has_limits or (gaia.limit_room('session', null, task.subject)).room > 0;
             closed := closed || task.subject;
+        else
+            narrow_rounds := narrow_rounds - 1;
+            skipped := skipped || case narrow_rounds when -1 then blocking || array(select path from gaia.used_path) else blocking end;
         end if;
         -- Thousands of tasks can wait for the same paths. Searching the keys of two objects is much faster than index lookups for each.
-        if used_paths is null then
-            used_paths := coalesce((select jsonb_object_agg(path, 0) from gaia.used_path), '{}');
-            used_prefixes := coalesce(
-                (select jsonb_object_agg(p, 0) from unnest(gaia.path_prefixes(array(select jsonb_object_keys(used_paths)))) p), '{}');
+        if blocking is not null or skipped_paths is null then
+            skipped_paths := jsonb_object(skipped, skipped);
+            skipped_prefixes := (select jsonb_object(p, p) from gaia.path_prefixes(skipped) p);
         end if;
+        held := task;
         select * into task from gaia.ready_task t
-        where t.bucket = head.bucket and (t.since, t.turn) > (task.since, task.turn)
-          and t.subject <> all (closed) and not (used_paths ?| t.prefixes or used_prefixes ?| t.paths)
+        where t.bucket = held.bucket and (t.since, t.turn) > (held.since, held.turn)
+          and t.subject <> all (closed) and (not (skipped_paths ?| t.prefixes or skipped_prefixes ?| t.paths) or t.key = reserving[1].key)
         order by t.since, t.turn
         limit 1;
-        is_free := true;
+        continue when not has_lock or narrow_rounds < 0 or closed <> '{}';
+        if (select task.key is null or (t.since, t.turn) < (task.since, task.turn) from gaia.ready_task t
+            where t.bucket = held.bucket and (t.since, t.turn) > (held.since, held.turn) order by t.since, t.turn offset 20 limit 1) then
+            -- A cursor with only some of these paths stays, because it can be valid for longer.
+            delete from gaia.task_cursor c where c.bucket = held.bucket and (c.paths @> skipped or not c.paths <@ skipped);
+            insert into gaia.task_cursor values (held.bucket, coalesce(task.since, 'infinity'), coalesce(task.turn, 0), skipped);
+        end if;
     end loop;
     return task;
 end $$;
@@ -130,6 +229,8 @@ end $$;
 create or replace function gaia.next_task(me gaia.free_session, affinity_wait interval, has_limits boolean) returns text
 language plpgsql as $$
 declare
+    heads constant gaia.ready_task[] := array(select h from gaia.task_heads() h);
+    reserving constant gaia.ready_task[] := gaia.reserving_tasks(heads, has_limits);
     own text;
     preferred text[];
     bucket record;
@@ -142,15 +243,15 @@ begin
     from gaia.current_preference p where p.worker = me.id;
     -- Buckets come in the best order that they can have. Paths and other sessions are read only for those that can still win.
     for bucket in
-        select h as head, h.priority, h.since, h.turn,
+        select s.task as head, s.skipped, h.priority, h.since, h.turn,
             case when h.lesson = own then 0 when h.lesson = any (preferred) then 1
                 when h.since <= now() - affinity_wait then 0 else 2 end as best_rank
-        from gaia.task_heads() h
+        from gaia.search_starts(heads, reserving) s, lateral (select (s.task).*) h
         where me.capabilities @> h.capabilities
-        order by h.priority desc, 5, h.since, h.turn
+        order by h.priority desc, 6, h.since, h.turn
     loop
         exit when (-best.priority, best_rank, best.since, best.turn) < (-bucket.priority, bucket.best_rank, bucket.since, bucket.turn);
-        task := gaia.first_open_task(bucket.head, has_limits);
+        task := gaia.first_open_task(bucket.head, bucket.skipped, reserving, has_limits, true);
         continue when task.key is null or not gaia.can_run(me, task, affinity_wait);
         rank := case when task.lesson = own then 0 when task.lesson = any (preferred) then 1
             when gaia.is_preferred(task, affinity_wait) then case when not gaia.is_recent(task.since, affinity_wait) then 2 end
@@ -227,14 +328,22 @@ declare
     chosen bigint[] := '{}';
     task gaia.ready_task;
     goal integer;
+    heads gaia.ready_task[];
+    reserving gaia.ready_task[];
+    start record;
 begin
     if gaia.backlog_wait_ms('session') = 0 then
         perform gaia.wake_backlog('session');
     end if;
     most := least(most, cardinality(waiting), gaia.task_room(has_limits));
-    for task in select * from gaia.task_heads() order by priority desc, since, turn loop
+    heads := array(select h from gaia.task_heads() h);
+    if heads = '{}' then
+        return chosen;
+    end if;
+    reserving := gaia.reserving_tasks(heads, has_limits);
+    for start in select * from gaia.search_starts(heads, reserving) s order by (s.task).priority desc, (s.task).since, (s.task).turn loop
         exit when cardinality(chosen) >= most;
-        task := gaia.first_open_task(task, has_limits);
+        task := gaia.first_open_task(start.task, start.skipped, reserving, has_limits, false);
         continue when task.key is null;
         select cardinality(chosen) + count(*) into goal
         from (
@@ -243,7 +352,8 @@ begin
             order by since, turn
             limit most - cardinality(chosen)
         ) next
-        where (t).key = task.key or (t).paths = '{}' or gaia.path_user(t) is null;
+        where (t).key = task.key or (t).paths = '{}'
+           or gaia.path_user(t) is null and not exists (select from gaia.path_reservers(t, reserving));
         -- PostgreSQL computes only as many candidates as are read.
         chosen := chosen || array(
             select p.worker

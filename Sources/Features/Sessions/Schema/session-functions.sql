@@ -44,6 +44,65 @@ begin
         from unnest(paths) p, string_to_array(p, '/') parts, generate_series(1, cardinality(parts) - 1) n);
 end $$;
 
+-- The same text for paths that differ only in case or Unicode form. Those are one file on macOS.
+create or replace function gaia.fold_path(path text) returns text
+language plpgsql immutable as $$
+begin
+    if octet_length(path) = length(path) then
+        return upper(path collate "C");
+    end if;
+    -- Some letters have two capitals, and some have two small forms.
+    begin
+        path := upper(lower(normalize(path, nfd) collate pg_catalog."und-x-icu"));
+    exception when undefined_object then
+        -- The server was built without ICU.
+        path := upper(lower(normalize(path, nfd)));
+    end;
+    -- It can have grown, and must fit into an index.
+    return rtrim(left(normalize(path, nfc), 600), '/') || '/';
+end $$;
+
+-- Refuses an invalid task in gaia.enqueue. `SessionTask` has the same rules for the other entrances.
+create or replace function gaia.check_task() returns trigger
+language plpgsql as $$
+declare
+    task constant jsonb := new.payload;
+    flaw text;
+begin
+    select min(case
+        when name = 'priority' then '''priority'' is an option of the job; give it beside the payload'
+        when kind is null then format('%L is not a member of a task', left(name, 100))
+        when value = 'null' then null
+        when jsonb_typeof(value) <> kind then format('%L must be a JSON %s', name, kind)
+        when kind = 'number' then case when value::numeric not between 1 and 10080 or value::numeric % 1 <> 0
+            then format('%L must be a whole number from 1 to 10080', name) end
+        when jsonb_array_length('[]' || value) > 100 then format('%L can have at most 100 entries', name)
+        when length_max is not null then (
+            select min(case
+                when jsonb_typeof(e) <> 'string' then format('%L must be a list of strings', name)
+                when length(t) not between 1 and length_max or t ~ '[\x01-\x1f\x7f]'
+                    then format('%L must have 1 to %s characters, and no control characters', name, length_max)
+                when name <> 'paths' then null
+                when t ~ '(^|/)\.\.(/|$)|[*\\]'
+                    then format('the path ''%s'' has ''..'', ''*'' or ''\''; name a file or directory, such as src/parser', t)
+                when cardinality(array_remove(array_remove(string_to_array(t, '/'), ''), '.')) > 20
+                    then format('the path ''%s'' has more than 20 parts; name a directory above it', t) end)
+            from jsonb_array_elements('[]' || value) e, lateral (select e #>> '{}') as entry (t)) end)
+    into flaw
+    from jsonb_each(task) as given (name, value)
+    left join (values
+        ('title', 'string', 200), ('instructions', 'string', null), ('lesson', 'string', 100), ('capabilities', 'array', 100),
+        ('paths', 'array', 300), ('estimate_minutes', 'number', null)) as known (name, kind, length_max) using (name);
+    if flaw is not null or task ->> 'title' is null then
+        raise exception 'the payload is not valid for %: %', new.type, coalesce(flaw, '''title'' is missing')
+            using errcode = 'invalid_parameter_value', hint = 'docs/sessions.md lists the members of a task';
+    end if;
+    return null;
+end $$;
+create or replace trigger job_task_checked after insert on gaia.job
+for each row when (new.type = 'session.task.v1' and new.payload_hash is null and new.producer = 'sql' and not new.erased)
+execute function gaia.check_task();
+
 -- Reads a payload. `./src/` and `src` become the same path. The title is null if the payload is not a task: `gaia web` checks new
 -- tasks, but an operator can replay one with another payload.
 create or replace function gaia.task_of(payload text, out task gaia.task)
@@ -81,6 +140,7 @@ declare
     is_arriving constant boolean := coalesce(old.state, 'new') in ('new', 'blocked') and new.state in ('ready', 'behind');
     job gaia.job;
     task gaia.task;
+    ready gaia.ready_task;
 begin
     if old.state = 'ready' then
         with gone as (delete from gaia.ready_task where key = old.key returning paths)
@@ -109,15 +169,20 @@ begin
             new.key, 'lesson.closed', format('the lesson ''%s'' is closed; ''gaia lesson open'' opens it again', task.lesson));
     end if;
     if new.state = 'ready' then
+        task.paths := array(select distinct gaia.fold_path(p) from unnest(task.paths) p);
         insert into gaia.ready_task (key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn)
-        select new.key, encode(substr(sha256(convert_to(b::text, 'UTF8')), 1, 16), 'hex')::uuid, b.*, new.subject,
-            coalesce(task.paths, '{}'), gaia.path_prefixes(task.paths),
+        select new.key, encode(substr(sha256(convert_to(b::text || (task.paths = '{}'), 'UTF8')), 1, 16), 'hex')::uuid, b.*,
+            new.subject, task.paths, gaia.path_prefixes(task.paths),
             coalesce(case when old.state = 'behind' then now() end, job.replayed_at, job.due_at, job.not_before, job.created_at, now()),
             new.turn
         from (
             select new.priority, task.lesson, coalesce(task.capabilities, '{}'),
                 case when old.state is distinct from 'limited' and gaia.epoch_lives(job.worker, job.epoch) then job.worker end
-        ) b;
+        ) b
+        returning * into ready;
+        update gaia.task_cursor c set since = ready.since, turn = ready.turn
+        where c.bucket = ready.bucket and (c.since, c.turn) > (ready.since, ready.turn)
+          and not (c.paths && ready.prefixes or gaia.path_prefixes(c.paths) && ready.paths);
     end if;
     return null;
 end $$;
@@ -161,6 +226,68 @@ begin
     end if;
 end $$;
 
+-- Stores a session's question with the tasks that it has now, and later the answer. A task keeps 50; those without an answer go first.
+create or replace function gaia.store_question() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    if new.question = old.question then
+        update gaia.task_question set answer = new.answer where worker = new.worker;
+        return null;
+    end if;
+    update gaia.task_question set worker = null where worker = new.worker;
+    with asked as (
+        insert into gaia.task_question (key, session, question, worker)
+        select t.key, w.name, new.question, w.id
+        from gaia.worker w
+        cross join lateral (select subsystem, key from gaia.pull_claim where worker = w.id and epoch = w.epoch offset 0) c
+        cross join lateral (select key from gaia.task where key = c.key and c.subsystem = 'session' for key share) t
+        where w.id = new.worker and new.question is not null
+        returning key
+    )
+    delete from gaia.task_question
+    where ctid = any (array(
+        select q.ctid
+        from asked a, lateral (select ctid from gaia.task_question where key = a.key order by answer is null, number desc offset 49) q));
+    return null;
+end $$;
+create or replace trigger session_question after update of question, answer on gaia.pull_worker
+for each row when ((new.question, new.answer) is distinct from (old.question, old.answer)) execute function gaia.store_question();
+
+-- The member `summary` of an output, or else the whole output.
+create or replace function gaia.summary_of(output text) returns text
+language plpgsql immutable as $$
+begin
+    return coalesce(gaia.readable_json(output) ->> 'summary', nullif(output, 'null'));
+exception when data_exception or program_limit_exceeded then
+    -- PostgreSQL cannot read all valid JSON.
+    return output;
+end $$;
+
+-- `Briefing` in the openapi.json of pull workers. It is bounded, so that it does not fill a model's context.
+create or replace function gaia.own_briefing(the_key text) returns json
+language plpgsql stable as $$
+begin
+    return json_build_object(
+        'questions', array(
+            select json_build_object('session', session, 'question', question, 'answer', answer)
+            from gaia.task_question where key = the_key order by number),
+        'upstream', array(
+            select json_strip_nulls(json_build_object(
+                'id', d.upstream_subsystem || '/' || d.upstream_key, 'state', u.state,
+                'title', (select title from gaia.task where key = d.upstream_key and d.upstream_subsystem = 'session'),
+                'summary', left(u.summary, 4000) || case when length(u.summary) > 4000 then '…' else '' end))
+            from (
+                select * from gaia.dependency where subsystem = 'session' and key = the_key and not is_call
+                order by upstream_subsystem, upstream_key limit 50
+            ) d
+            left join lateral (
+                select state, case state when 'succeeded' then gaia.summary_of(output) else errors -> -1 ->> 'message' end as summary
+                from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
+            ) u on true),
+        'upstream_omitted', (
+            select greatest(count(*) - 50, 0) from gaia.dependency where subsystem = 'session' and key = the_key and not is_call));
+end $$;
+
 -- How far each task is. A task is stuck if it cannot go on without a person.
 create or replace view gaia.task_stage as
 select t.key, t.lesson, t.title, j.priority, j.finished_at is not null as has_ended,
@@ -188,5 +315,6 @@ cross join lateral (
 ) s;
 
 revoke execute on function
-    gaia.store_session, gaia.delete_preferences, gaia.refuse_task, gaia.follow_task, gaia.delete_task, gaia.own_note
+    gaia.store_session, gaia.delete_preferences, gaia.refuse_task, gaia.follow_task, gaia.delete_task, gaia.own_note,
+    gaia.check_task, gaia.store_question
 from public;

@@ -41,11 +41,24 @@ create table gaia.task (
 ) with (fillfactor = 70);
 create index task_lesson on gaia.task (lesson);
 
+-- What sessions have asked a person while they had a task.
+create table gaia.task_question (
+    key text not null references gaia.task on delete cascade,
+    number bigint generated always as identity,
+    session text not null,
+    question text not null,
+    answer text,
+    -- Its session, until that withdraws the question or asks another. An answer can come after the session has given the task back.
+    worker bigint,
+    primary key (key, number)
+);
+create index task_question_worker on gaia.task_question (worker) where worker is not null;
+
 -- One row for each task that is 'ready' in the backlog.
 create table gaia.ready_task (
     key text primary key,
-    -- The hash of the next four columns. A session that can take one task of a bucket can take all, unless their paths are in use or
-    -- their subjects are at a limit. So a claim compares buckets and not tasks.
+    -- The hash of the next four columns, and of whether it has paths. A session that can take one task of a bucket can take all, unless
+    -- their paths are not free or their subjects are at a limit. So a claim compares buckets and not tasks.
     bucket uuid not null,
     priority smallint not null,
     lesson text,
@@ -53,6 +66,7 @@ create table gaia.ready_task (
     -- The session that could not finish this task. Others get it first.
     last_worker bigint,
     subject text not null,
+    -- From gaia.fold_path, as in the tables below.
     paths text[] not null,
     -- The paths and all directories above them.
     prefixes text[] not null,
@@ -70,3 +84,14 @@ create table gaia.used_path (
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index used_path_path on gaia.used_path (path);
 create index used_path_key on gaia.used_path (key);
+
+-- A cache: each task of the bucket before this position overlaps with one of these paths. While all of them are used or reserved, a
+-- claim begins its search here. Rows are written under the lock of the backlog, and can be deleted at any time.
+create table gaia.task_cursor (
+    bucket uuid not null,
+    since timestamptz not null,
+    turn bigint not null,
+    paths text[] not null,
+    created_at timestamptz not null default now()
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+create index task_cursor_bucket on gaia.task_cursor (bucket, since, turn);

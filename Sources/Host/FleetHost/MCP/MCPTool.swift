@@ -5,17 +5,31 @@ package struct MCPTool: Sendable {
     package let name: String
     /// Tells the model when and how to use it.
     package let description: String
+    package let hints: Set<Hint>
     package let parameters: [String: JSONSchema]
     package let required: [String]
     /// Returns the text for the model. The required arguments are present, and there are no unknown ones.
-    package let run: @Sendable (Arguments) async throws -> String
+    package var run: @Sendable (Arguments) async throws -> String
 
     package init(
-        name: String, description: String, parameters: [String: JSONSchema] = [:], required: [String] = [],
+        name: String, description: String, hints: Set<Hint>, parameters: [String: JSONSchema] = [:],
+        required: [String] = [],
         run: @escaping @Sendable (Arguments) async throws -> String
     ) {
         (self.name, self.description, self.parameters, self.required) = (name, description, parameters, required)
+        self.hints = hints
         self.run = run
+    }
+
+    /// MCP's annotations. A client uses them to decide whether it asks its user before a call.
+    package enum Hint: String, Sendable, CaseIterable {
+        case readOnly
+        /// It can delete or end something.
+        case destructive
+        /// A repeat with the same arguments has no further effect.
+        case idempotent
+        /// It reaches somebody outside the fleet.
+        case openWorld
     }
 
     /// The arguments of one call.
@@ -34,7 +48,13 @@ package struct MCPTool: Sendable {
             var input = try JSONValue(Array(schema.document(title: name, summary: "").utf8))
             // Some clients refuse a schema that names a dialect.
             if case .object(let members) = input { input = .object(members.filter { $0.key != "$schema" }) }
-            return .object(["name": .string(name), "description": .string(description), "inputSchema": input])
+            let title = name.prefix(1).uppercased() + name.dropFirst().split(separator: "_").joined(separator: " ")
+            var annotations: [String: JSONValue] = ["title": .string(title)]
+            for hint in Hint.allCases { annotations["\(hint.rawValue)Hint"] = .bool(hints.contains(hint)) }
+            return .object([
+                "name": .string(name), "description": .string(description), "inputSchema": input,
+                "annotations": .object(annotations),
+            ])
         }
     }
 

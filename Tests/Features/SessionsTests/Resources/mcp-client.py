@@ -1,5 +1,5 @@
 """The scenarios of MCPTests.swift. Usage: mcp-client.py GAIA SCENARIO"""
-import asyncio, contextlib, json, os, signal, socket, sys, tempfile, uuid
+import asyncio, contextlib, json, os, re, signal, socket, sys, tempfile, uuid
 from asyncio.subprocess import PIPE, STDOUT
 from pathlib import Path
 
@@ -98,7 +98,10 @@ async def tools():
     async with session() as a, session(*options, mode="legacy") as b:
         assert (a.client.protocol_version, b.client.protocol_version) == ("2026-07-28", "2025-11-25")
         for each in a, b:
-            assert len((await each.client.list_tools()).tools) == 7 + int(os.environ["OTHER_TOOLS"])
+            hints = {tool.name: tool.annotations for tool in (await each.client.list_tools()).tools}
+            assert len(hints) == 8 + int(os.environ["OTHER_TOOLS"])
+            assert all(None not in hint.model_dump().values() for hint in hints.values()), hints
+            assert hints["list_sessions"].read_only_hint and not hints["next_task"].read_only_hint
         first, second = await sessions(until=lambda found: len(found) == 2)
         assert (first["kind"], second["kind"], second["name"]) == ("editor", "robot", first["name"] + "-2")
         assert (second["lesson"], second["capabilities"], second["zone"]) == ("parser", ["swift"], "Asia/Tokyo")
@@ -146,6 +149,36 @@ async def tools():
         await sessions(until=lambda found: len(found) == 1)
         await a("next_task", "is draining")
     await sessions(until=lambda found: not found)
+
+
+async def follow_ups():
+    grants = [f"--grant={kind}:session" for kind in ("work", "enqueue", "read")]
+    token = re.search(r"gaia_\S{40,}", await gaia("token", "add", "planner", *grants))[0]
+    async with session("--name", name := str(uuid.uuid4()), GAIA_TOKEN=token) as a, session() as b:
+        await a("next_task", "All tasks are done", wait_seconds=0)
+        await a("add_task", "name a file", error=True, title="one", paths=["../a"])
+        await a("add_task", "Added", title="one", lesson="db")
+        one = (await a.take())["id"]
+        await a("add_task", "name a file", error=True, title="two", paths=["../a"])
+        for _ in range(2):
+            two = re.search(r"session/[\w-]+", await a("add_task", one, title="two", priority=3))[0]
+        await a("add_task", title="three", after=[two])
+        await b("next_task", "1 running; 2 blocked until earlier jobs finish. Call next_task again", wait_seconds=0)
+
+        await a("ask_person", "No answer yet", question="Drop the table?", wait_seconds=0)
+        await a("give_back_task", id=one, reason="nobody answers")
+        await gaia("session", "answer", name, "No, never")
+        assert (await b.take())["questions"] == [{"session": name, "question": "Drop the table?", "answer": "No, never"}]
+        await b("add_task", "lacks the grant enqueue:session", error=True, title="mine")
+        await b("finish_task", id=one, outcome="succeeded", summary="kept it")
+        task = await b.take()
+        assert (task["id"], task["lesson"]) == (two, "db") and "questions" not in task, task
+        assert task["upstream"] == [{"id": one, "title": "one", "state": "succeeded", "summary": "kept it"}], task
+        await b("finish_task", id=two, outcome="impossible", summary="no")
+        # The leader blocks the third task.
+        while "again" in (text := await b("next_task", wait_seconds=1)):
+            pass
+        assert "1 blocked by a job that did not succeed; 1 discarded. They need a person" in text, text
 
 
 async def logged(job):

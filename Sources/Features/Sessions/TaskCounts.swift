@@ -1,0 +1,40 @@
+import FleetModel
+
+/// The answer of `GET /v1/sessions/tasks`: how many tasks are left, by stage.
+struct TaskCounts {
+    /// The most tasks that are counted in a stage.
+    static let countMax = 100
+
+    private static let stages = [
+        ("running", "running"), ("ready", "waiting for paths, a limit or another session"),
+        ("scheduled", "scheduled for later"), ("waiting", "blocked until earlier jobs finish"),
+        ("stuck", "blocked by a capability that no session has"), ("blocked", "blocked by a job that did not succeed"),
+        ("discarded", "discarded"), ("indeterminate", "indeterminate"),
+    ]
+
+    private let counts: JSONValue
+
+    init(_ counts: JSONValue) { self.counts = counts }
+
+    private func has(_ stages: String...) -> Bool { stages.contains { (counts[$0]?.int ?? 0) > 0 } }
+
+    /// Tells a model that has got no task whether to ask again.
+    var advice: String {
+        let parts = Self.stages.compactMap { stage, words -> String? in
+            guard let count = counts[stage]?.int, count > 0 else { return nil }
+            return "\(count)\(count < Self.countMax ? "" : " or more") \(words)"
+        }
+        let list = parts.isEmpty ? "" : " Tasks: \(parts.joined(separator: "; "))."
+        let next =
+            if counts["paused"] == .bool(true) {
+                "An operator has paused the tasks. Stop, and tell your user."
+            } else if has("running", "ready", "scheduled") || (has("waiting") && !has("stuck")) {
+                "Call next_task again to keep waiting."
+            } else if has("stuck", "blocked", "indeterminate") {
+                "They need a person. Stop, and tell your user."
+            } else {
+                "All \(has("discarded") ? "other " : "")tasks are done. You can stop."
+            }
+        return "No task is available.\(list) \(next)"
+    }
+}
