@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses",
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 20), (["workers", "handlers"], 19), (["control"], 17),
+            (["jobs", "schedules", "registry", "service"], 20), (["workers", "handlers"], 20), (["control"], 17),
             (["runs"], 4), (["bulk"], 6),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {
