@@ -147,8 +147,10 @@ final class SignIn: Sendable {
             cookie: request.cookie.header(session, for: settings.session, isSecure: isSecure))
     }
 
-    /// - Parameter next: the page to open afterwards.
-    func page(next: String, _ version: String) -> WebPage {
+    /// - Parameters:
+    ///   - next: the page to open afterwards.
+    ///   - user: who is signed in already. People come back through the link of a code that they have used.
+    func page(next: String, user: Caller?, _ version: String) -> WebPage {
         let account: HTML? = provider.map {
             "<a class='button' href='\(address($0.site + Self.accountPath, ["next": next]))'>Use your school or work account</a>"
         }
@@ -157,6 +159,7 @@ final class SignIn: Sendable {
             content: """
                 <div id='sign-in' class='prompt stacked'>
                 <h1 class='brand'><img src='/icon.svg?v=\(version)' alt='' width='28' height='28'>GAIA Fleet</h1>
+                \(with: user, { "<a class='button primary' href='\(next)'>Continue as \($0.name, max: 200)</a>" })
                 <form method='post' action='/sign-in'>\(HTML.hidden(["next": next]))
                 <label>Your sign-in code<input name='code' placeholder='XXXX-XXXX-XXXX' autocomplete='off' autocapitalize='characters' \
                 autocorrect='off' spellcheck='false' required autofocus></label><button class='primary'>Sign in</button>

@@ -181,7 +181,9 @@ package final class Site: Pages, Service {
         }
         if let provider = provider(at: request.path) { return try await signIn.answer(request, with: provider, self) }
         guard request.isPost else {
-            return signIn.page(next: ownPage(request.query["next"]), version).response(self, for: nil)
+            // Whatever is wrong with the cookie, the form is the answer.
+            let user = try? await request.cookie.caller(request.authenticator)
+            return signIn.page(next: ownPage(request.query["next"]), user: user, version).response(self, for: nil)
         }
         if request.path == "/sign-out" { return .redirect(to: "/sign-in", cookie: try await signIn.end(request)) }
         let token = (form["code"] ?? form["token"] ?? "").filter { !$0.isWhitespace }

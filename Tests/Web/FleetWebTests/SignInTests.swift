@@ -63,6 +63,7 @@ struct SignInTests {
             #expect(answers[1].status == 403 && answers[1].text.contains("already used"))
             let tablet = browser(web, after: answers[0])
             #expect(try await tablet.get("/jobs").status == 200)
+            #expect(try await tablet.get("/sign-in").text.contains("Continue as"))
             let id = try #require(try await store.devices(of: Self.kim).last).id
             #expect(try await device(web, "list", "--json").contains(id))
             _ = try await device(web, "remove", id)

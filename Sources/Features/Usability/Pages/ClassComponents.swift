@@ -154,7 +154,7 @@ extension Classroom {
             let at = $0.createdAt.iso8601
             return (at, "<li>\(HTML.clock(at))<span class='state struggling'><b>alert</b> · \($0.status)</span></li>")
         }
-        let lines = (marks + events.map { (at: $0.at, line: $0.line) }).sorted { $0.at > $1.at }
+        let lines = (marks + events.map { (at: $0.at, line: $0.line(under: nil)) }).sorted { $0.at > $1.at }
         return .section(
             "Timeline", aside: "the latest first", "<ol class='events'>\(for: lines, { $0.line })</ol>")
     }
@@ -173,7 +173,7 @@ extension Classroom.Alert {
     }
 
     fileprivate var events: HTML {
-        "\(for: evidence, { "<h4>\($0.text)</h4><ol class='events'>\(for: $0.events, { $0.line })</ol>" })"
+        "<div class='evidence'>\(for: evidence, { "<h4>\($0.text)</h4><ol class='events'>\(for: $0.events, { $0.line(under: question) })</ol>" })</div>"
     }
 
     /// It changes the learner's threshold, so it is folded away, where no tap for another answer can hit it.
@@ -198,7 +198,7 @@ extension Classroom.Alert {
             <div class='answers'>\(if: isWaiting, acknowledge)<form id='close-\(String(id))' method='post' action='/answer'>\(fields)\
             <button\(if: !isWaiting, " class='primary'") name='answer' value='helped'>Helped</button>\
             <input name='note' maxlength='\(Classroom.noteLengthMax)' autocomplete='off' aria-label='Note' \
-            placeholder='What did you do? (optional)'></form></div>
+            placeholder='Your note (optional)'></form></div>
             """
     }
 }
@@ -211,11 +211,12 @@ extension Classroom.Event {
         "idle": ("paused", .note),
     ]
 
-    fileprivate var line: HTML {
+    /// - Parameter heading: a question that the line need not repeat.
+    fileprivate func line(under heading: String?) -> HTML {
         let (word, tone) = Self.words[kind] ?? (kind, .note)
         return """
             <li>\(HTML.clock(at))<span class='state \(tone.rawValue)'>\(word)\(with: answer ?? target, { " <code>\($0, max: 80)</code>" })\
-            <span class='hint'>\(HTML.question(question))\(with: durationMs, { " · \(Format.span(Double($0) / 1_000))" })</span></span></li>
+            <span class='hint'>\(HTML.question(question == heading ? nil : question))\(with: durationMs, { " · \(Format.span(Double($0) / 1_000))" })</span></span></li>
             """
     }
 }
