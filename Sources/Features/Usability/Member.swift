@@ -13,7 +13,7 @@ struct Member: Equatable {
     var detector = Detector()
     private var name, lesson, item, reason: String?
     private var score: Double
-    private let threshold, alertThreshold: Double
+    private let threshold, raise, alertThreshold: Double
     private let workingSince: Milliseconds?
     /// The last assessment, if it raises, strengthens or ends an alert.
     private var decision: Detector.Assessment?
@@ -29,7 +29,7 @@ struct Member: Equatable {
         (detector.state, detector.since) = try (LearnerState(rawValue: row.get(6)) ?? .working, time(7))
         (score, reason) = try (row.get(8), row.get(9))
         (detector.hasAlert, detector.endedAt, detector.clearedAt) = try (row.get(10), time(11), time(12))
-        (threshold, alertThreshold) = try (row.get(13), row.get(15))
+        (threshold, raise, alertThreshold) = try (row.get(13), row.get(15), row.get(16))
         workingSince = try row.get(14, as: PostgresTimestamp?.self)?.milliseconds
     }
 
@@ -45,7 +45,7 @@ struct Member: Equatable {
 
     mutating func assess(at now: Milliseconds) {
         let assessment = detector.assess(
-            at: now, threshold: threshold, alertThreshold: alertThreshold, workingSince: workingSince)
+            at: now, threshold: threshold, raise: raise, alertThreshold: alertThreshold, workingSince: workingSince)
         if assessment.change != nil || detector.hasAlert && assessment.score > score && !assessment.signals.isEmpty {
             decision = assessment
         }

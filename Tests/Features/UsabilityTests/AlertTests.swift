@@ -137,6 +137,9 @@ struct AlertTests {
             #expect(try await school.alerts() == ["ada,false_alarm"])
             try await school.record(school.events(.error, "ada", times: 2, ago: -2))
             #expect(try await school.alerts() == ["ada,false_alarm", "ada,open"])
+            // The higher threshold must not put her ahead of others with the same evidence.
+            try await school.record(school.events(.error, "ben", times: 5) + school.events(.error, "ben", times: 2))
+            #expect(try await school.rows("select count(distinct score) from usability.member") == ["1"])
         }
     }
 

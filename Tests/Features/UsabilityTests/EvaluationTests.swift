@@ -89,6 +89,31 @@ struct EvaluationTests {
         #expect(log.skipped == 1 && log.events[0].event.skill == "add" && log.events[0].event.durationMs == 5_000)
     }
 
+    @Test(
+        "First tries survive steps that end days later or repeat, other words for outcomes, and empty rows",
+        arguments: [
+            """
+            Anon Student Id,Problem Name,Step Name,First Transaction Time,Step End Time,Correct First Attempt,Incorrects
+            s,p,a,1/7/2012 12:00,1/9/2012 12:00,0,4
+            s,p,b,1/7/2012 12:01,,1,0
+            s,p,b,1/7/2012 12:02,,0,1
+            """,
+            """
+            Anon Student Id,Time,Problem Name,Selection,Outcome,Student Response Type
+            s,1/7/2012 12:00,p,a,JIT,ATTEMPT
+            s,1/7/2012 12:00,p,b,OK_AMBIGUOUS,ATTEMPT
+            s,1/7/2012 12:00,p,a,OK,ATTEMPT
+            s,1/7/2012 12:00,p,c,,HINT_REQUEST
+            ,,,,,
+            """,
+        ])
+    func quirks(text: String) throws {
+        var replay = ClassReplay(budget: 1)
+        for event in try read(text).events { replay.add(event, cohort: nil) }
+        let misses = replay.learners["s"]?.firstTries.map { $0.isMissed }
+        #expect(misses == [true, false, true])
+    }
+
     @Test("A request for help counts in only one of the detector's rows")
     func help() throws {
         let result = try Evaluation([event(.attempt, 1, "ann"), event(.help, 9, "ann", "x")], budget: 1)

@@ -57,10 +57,11 @@ package struct Detector: Sendable, Equatable {
     ///
     /// - Parameters:
     ///   - threshold: from which the learner is struggling.
+    ///   - raise: what false alarms have added to it for this learner.
     ///   - alertThreshold: the score that the class's budget demands for an alert. A request for help needs none.
     ///   - workingSince: since when at least half of the class has been active each minute; nil if it is not.
     package mutating func assess(
-        at now: Milliseconds, threshold: Double = thresholdDefault, alertThreshold: Double = 0,
+        at now: Milliseconds, threshold: Double = thresholdDefault, raise: Double = 0, alertThreshold: Double = 0,
         workingSince: Milliseconds?
     ) -> Assessment {
         let found = Evidence(history, at: now, clearedAt: clearedAt, workingSince: workingSince).signals
@@ -68,11 +69,12 @@ package struct Detector: Sendable, Equatable {
         let signals = isGone ? [] : found
         // Noisy-OR: each signal removes its share of the remaining doubt.
         let current = Self.rounded(1 - signals.filter { $0.kind != .firstTries }.reduce(1) { $0 * (1 - $1.strength) })
-        let (asks, threshold) = (signals.contains { $0.kind == .helpRequest }, min(threshold, Self.thresholdMax))
+        let asks = signals.contains { $0.kind == .helpRequest }
         // First tries are not added to that, or a wrong answer would count twice.
         let score = isGone ? 0 : max(history.firstTries.strength, asks ? current : damped(current, threshold))
         // The state follows only from what a teacher can be shown. Sums such as 0.7 + 0.05 are not exact.
-        let margin = max(current, signals.first?.strength ?? 0) - threshold + 1e-9
+        let needed = min(threshold + raise, Self.thresholdMax)
+        let margin = max(current, signals.first?.strength ?? 0) - needed + 1e-9
         let next = isGone ? .away : nextState(at: now, margin: margin, signals)
         if next != state { (state, since) = (next, now) }
 
@@ -92,7 +94,7 @@ package struct Detector: Sendable, Equatable {
     /// Weak signals and bursts of wrong answers are common in ordinary work. They must neither blur the ranking by first tries, nor use
     /// up the budget.
     private func damped(_ strength: Double, _ threshold: Double) -> Double {
-        if strength <= threshold { return strength < Self.thresholdMin ? strength / 2 : strength }
+        if strength < threshold { return strength / 2 }
         return Self.rounded(threshold + (strength - threshold) * history.firstTries.missRate)
     }
 

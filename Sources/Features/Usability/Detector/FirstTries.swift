@@ -15,7 +15,7 @@ struct FirstTries: Sendable, Equatable {
     }
 
     /// The share of missed first tries that is assumed for a new learner or item.
-    private static let usualRate = 0.25
+    static let usualRate = 0.25
     private static let keptMax = 30
     private static let visitMax: Milliseconds = 1_800_000
     /// Learners send a right answer twice, or try the other choices to read their feedback.
@@ -61,9 +61,10 @@ struct FirstTries: Sendable, Equatable {
         var all = (missed: Double(earlierMissed) + 10 * Self.usualRate, count: Double(earlier) + 10)
         var (recent, ofSkill) = (all.missed / all.count, (missed: 0.0, count: 0.0))
         for one in latest {
-            // A miss on a hard item says less about the learner. But hard items come in runs, so the correction is small.
-            let missed: Double = (one.isMissed ? 1 : 0) - 0.1 * (Double(one.difficulty) / 100 - Self.usualRate)
-            recent += 0.1 * (missed - recent)
+            // A miss on a hard item says less about the learner. But hard items come in runs, so the running average is not corrected.
+            let outcome: Double = one.isMissed ? 1 : 0
+            let missed = outcome - 0.1 * (Double(one.difficulty) / 100 - Self.usualRate)
+            recent += 0.1 * (outcome - recent)
             all = (all.missed + missed, all.count + 1)
             if one.skill == skill { ofSkill = (ofSkill.missed + missed, ofSkill.count + 1) }
         }

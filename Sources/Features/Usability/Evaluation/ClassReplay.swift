@@ -16,7 +16,7 @@ struct ClassReplay {
         fileprivate(set) var firstTries: [(at: Milliseconds, isMissed: Bool, scores: [Double])] = []
         fileprivate var detectors = [Detector(), Detector()]
         private var errors: [Milliseconds] = []
-        private var streak = 0, average = 0.0
+        private var streak = 0, average = FirstTries.usualRate
         private var label: String?
 
         /// Whether at least three of the five first tries from this one on are wrong. Nil if there are fewer.

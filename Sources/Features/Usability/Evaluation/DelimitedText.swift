@@ -34,7 +34,7 @@ final class DelimitedText {
                 guard fields.count < Self.fieldsMax else { throw problem("the row has too many fields") }
             }
             nextLine += 1
-        } while fields.count == 1 && fields[0].isEmpty
+        } while fields.allSatisfy(\.isEmpty)
         // Tab-separated files often lose their empty last fields.
         let isComplete = fields.count >= headings.count || separator == Self.tab
         guard headings.isEmpty || isComplete && fields.dropFirst(headings.count).allSatisfy(\.isEmpty) else {

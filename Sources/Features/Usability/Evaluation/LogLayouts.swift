@@ -79,9 +79,10 @@ extension DelimitedText {
 
     fileprivate func transaction(levels: [String]) throws -> LearnerEvent {
         let kind: LearnerEvent.Kind =
-            switch self["Outcome"]?.uppercased() ?? "" {
-            case "CORRECT", "OK": .correct
-            case "INCORRECT", "ERROR", "BUG": .error
+            switch (self["Outcome"] ?? self["Student Response Type"] ?? "").uppercased() {
+            case "CORRECT", "OK", "OK_AMBIGUOUS": .correct
+            // Carnegie Learning's tutors answer a known mistake with a just-in-time message.
+            case "INCORRECT", "ERROR", "BUG", "JIT": .error
             case let outcome: outcome.contains("HINT") ? .hint : .attempt
             }
         var event = try step(kind, at: time("Time"), levels: levels)
@@ -93,7 +94,7 @@ extension DelimitedText {
         var event = try LearnerEvent(
             kind, id: "", at: at, classID: "\(self["School"] ?? "")/\(self["Class"] ?? "")",
             learner: required("Anon Student Id"), lesson: levels.compactMap { self[$0] }.joined(separator: "/"),
-            item: "\(required("Problem Name"))/\(self["Step Name"] ?? "")")
+            item: "\(required("Problem Name"))/\(self["Step Name"] ?? self["Selection"] ?? "")")
         event.session = self["Problem View"]
         return event
     }
@@ -115,10 +116,17 @@ extension DelimitedText {
             kinds = try misses(errors: count("Incorrects"), hints: count("Hints"), isHintFirst: outcome == "hint")
             if try number("Corrects", or: 1) > 0 { kinds.append(.correct) }
         }
-        let pause = max(0, (end ?? first).timeIntervalSince(first)) / Double(max(1, kinds.count - 1))
+        let pause = Self.pause(between: kinds.count, from: first, to: end ?? first)
         var events = try kinds.enumerated().map { try step($1, at: first + pause * Double($0), levels: levels) }
+        // Each row is a new visit, also if the same step came just before it.
+        for index in events.indices { events[index].session = "\(self["Problem View"] ?? "")/\(first.milliseconds)" }
         if let start, start < first { events[0].durationMs = Int(first.milliseconds - start.milliseconds) }
         return events
+    }
+
+    /// A step can end days later. Retries that were spread over that time would count as first tries.
+    private static func pause(between count: Int, from first: Date, to last: Date) -> Double {
+        min(max(0, last.timeIntervalSince(first)), Double(Detector.awayAfter) / 1_000) / Double(max(1, count - 1))
     }
 
     private func count(_ column: String) throws -> Int { Int(min(max(0, try number(column, or: 0)), Self.repeatsMax)) }
@@ -154,8 +162,8 @@ extension DelimitedText {
         let first =
             try hasTimes
             ? time("start_time") + Double(firstMs ?? 0) / 1_000 : Date(timeIntervalSince1970: number("order_id"))
-        let rest = hasTimes && self["end_time"] != nil ? max(0, try time("end_time").timeIntervalSince(first)) : 0
-        let pause = rest / Double(max(1, kinds.count - 1))
+        let last = try hasTimes && self["end_time"] != nil ? time("end_time") : first
+        let pause = Self.pause(between: kinds.count, from: first, to: last)
         return try kinds.enumerated().map { index, kind in
             var event = try LearnerEvent(
                 kind, id: "", at: first + pause * Double(index), classID: self["student_class_id"] ?? "",

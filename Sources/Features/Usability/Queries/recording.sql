@@ -76,7 +76,7 @@ on conflict do nothing;
 -- Locks and reads the members who have given consent. The caller has sorted them.
 -- $1 classes, $2 learners, $3 whether consent is assumed
 select m.class, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
-    m.cleared_at, c.threshold + m.threshold_raise, c.working_since,
+    m.cleared_at, c.threshold, c.working_since, m.threshold_raise,
     -- usability.raise_alert checks the budget. This only keeps a learner who was refused from trying again with each event.
     case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class) else 0 end
 from unnest($1::text[], $2::text[]) as w (class, learner)
