@@ -176,6 +176,9 @@ struct AlertTests {
             #expect(try await school.rows(query) == ["new", "forged", "new"])
             _ = try await school.store.forget("cy")
             #expect(try await school.rows(query) == ["new", "new", "new"])
+            try await school.record(school.events(.help, "di"))
+            let stored = try await school.rows("select reasons #>> '{0,events,0,question}' from usability.alert")
+            #expect(stored == ["Question 5"])
         }
     }
 

@@ -50,11 +50,13 @@ extension Classroom {
         }
         let more = queuedCount + max(0, activeCount - alerts.count)
         let queued: HTML = "<p class='more'>\(more) more waiting. Answer a card to see the next.</p>"
+        // The budget or the cool-down can hold their alerts back.
+        let red = learners.contains { $0.state == .struggling } ? " Learners with a red tile may still need help." : ""
         return .section(
             "Who needs help",
             """
             <div id='feed' data-class='\(id)'>\(for: alerts, card)</div>\
-            \(if: more == 0, "<p class='empty'>No alerts right now.</p>")\(if: more > 0, queued)\(for: others, { $0 })
+            \(if: more == 0, "<p class='empty'>No alerts right now.\(red)</p>")\(if: more > 0, queued)\(for: others, { $0 })
             """)
     }
 

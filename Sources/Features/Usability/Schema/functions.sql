@@ -30,12 +30,14 @@ left join usability.alert a on a.class = m.class and a.learner = m.learner and a
 where m.state = 'struggling';
 
 -- What a teacher reads for an item: the title that this learner saw, or else the one that most of the class saw, or else its id.
-create or replace function usability.question(class text, lesson text, item text, learner text default null) returns text
-language plpgsql stable as $$
+-- A text that is stored must not be another learner's, or it would outlast their erasure.
+create or replace function usability.question(class text, lesson text, item text, learner text default null, is_stored bool default false)
+returns text language plpgsql stable as $$
 begin
     return coalesce(
         (select t.title from usability.item_title t where (t.class, t.lesson, t.item, t.learner) = ($1, $2, $3, $4)),
-        (select mode() within group (order by t.title) from usability.item_title t where (t.class, t.lesson, t.item) = ($1, $2, $3)),
+        (select mode() within group (order by t.title) from usability.item_title t
+            where (t.class, t.lesson, t.item) = ($1, $2, $3) and not is_stored),
         case when $3 ~ '^[0-9]' then 'Question ' || $3 else $3 end);
 end
 $$;
@@ -115,7 +117,7 @@ begin
             select coalesce(jsonb_agg(jsonb_strip_nulls(to_jsonb(e)) order by e.at), '[]')
             from (select at, kind, count(*) from jsonb_to_recordset(r.reason -> 'events') as (at int8, kind text) group by 1, 2) w
             cross join lateral (
-                select id, at, kind, item, answer, target, duration_ms, usability.question($1, lesson, item, $2)
+                select id, at, kind, item, answer, target, duration_ms, usability.question($1, lesson, item, $2, is_stored => true)
                 from usability.event
                 where learner = $2 and class = $1 and kind = w.kind
                   and at = timestamptz 'epoch' + w.at * interval '1 millisecond'
