@@ -6,8 +6,10 @@ struct TaskCounts {
     static let countMax = 100
 
     private static let stages = [
-        ("running", "running"), ("ready", "waiting for paths, a limit or another session"),
-        ("scheduled", "scheduled for later"), ("waiting", "blocked until earlier jobs finish"),
+        ("running", "running"), ("asking", "waiting for a person's answer"),
+        ("ready", "waiting for paths, a limit or another session"),
+        ("scheduled", "scheduled for later"), ("later", "due in more than an hour"),
+        ("waiting", "blocked until earlier jobs finish"), ("missing", "blocked by a task that does not exist"),
         ("stuck", "blocked by a capability that no session has"), ("blocked", "blocked by a job that did not succeed"),
         ("discarded", "discarded"), ("indeterminate", "indeterminate"),
     ]
@@ -17,6 +19,10 @@ struct TaskCounts {
     init(_ counts: JSONValue) { self.counts = counts }
 
     private func has(_ stages: String...) -> Bool { stages.contains { (counts[$0]?.int ?? 0) > 0 } }
+
+    var isWorthWaiting: Bool {
+        has("running", "asking", "ready", "scheduled") || (has("waiting") && !has("stuck", "missing"))
+    }
 
     /// Tells a model that has got no task whether to ask again.
     var advice: String {
@@ -28,10 +34,12 @@ struct TaskCounts {
         let next =
             if counts["paused"] == .bool(true) {
                 "An operator has paused the tasks. Stop, and tell your user."
-            } else if has("running", "ready", "scheduled") || (has("waiting") && !has("stuck")) {
+            } else if isWorthWaiting {
                 "Call next_task again to keep waiting."
-            } else if has("stuck", "blocked", "indeterminate") {
+            } else if has("stuck", "missing", "blocked", "indeterminate") {
                 "They need a person. Stop, and tell your user."
+            } else if has("later") {
+                "Nothing can start soon. You can stop."
             } else {
                 "All \(has("discarded") ? "other " : "")tasks are done. You can stop."
             }

@@ -70,6 +70,8 @@ struct MemorySearchTests {
                 "Has 1 of 2, or 1/3": ["1/3"], "<script>alert()</script> &copy;": ["alert", "script", "copy"],
                 "See https://wiki.example.org/deploy?env=staging": ["wiki", "staging", "example.org"],
                 "Call reserveStock with 5kg": ["stock", "reservestock", "kg"],
+                "HTTPServer v4.7 needs python3.11": ["server", "4.7", "python", "python3", "3.11"],
+                "A footnote¹ on 5∕8": ["footnote", "5/8"],
             ]
             for (number, sign) in ##"!"#$%&'()*+,-./:;<=>?@[\]^_`{|}~—’→÷™"##.enumerated() {
                 cases["\(sign)left\(number)\(sign)right\(number)\(sign)"] = ["left\(number)", "right\(number)"]

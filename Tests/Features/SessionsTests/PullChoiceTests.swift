@@ -156,6 +156,25 @@ struct PullChoiceTests {
         }
     }
 
+    @Test("A task reserves its paths also behind many tasks whose subject is at a limit", arguments: [1, 12])
+    func reservationBehindLimit(lessons: Int) async throws {
+        try await PullLedger.with { pull in
+            try await pull.store.setLimit("subject.session.x", rate: nil, concurrency: 1)
+            let me = try await pull.session("me")
+            for number in 0...12 {
+                let task = SessionTask(title: "t", lesson: "\(number % lessons)", paths: ["\(number)/a"])
+                var job = try Job(task, key: "x\(number)")
+                (job.subject, job.priority) = ("x", 5)
+                try await pull.offer(job)
+            }
+            #expect(try await pull.keys(me) == ["x0"])
+            try await pull.offer("wide", lesson: "0", priority: 5, paths: ["0"])
+            try await pull.offer("narrow", paths: ["0/b"])
+            try await pull.offer("free", paths: ["1"])
+            #expect(try await pull.keys(me) == ["free"])
+        }
+    }
+
     @Test("A claim does not expire while its session waits for a person, unless the task is cancelled")
     func waitingForPerson() async throws {
         try await PullLedger.with { pull in

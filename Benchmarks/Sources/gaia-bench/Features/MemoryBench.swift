@@ -312,7 +312,7 @@ private struct MemoryRun: Sendable {
                     overriding system value
                     select id, owner, cardinality(words), 'fact', array['t' || turn % 10], 'simple', content,
                         sha256(convert_to(content, 'UTF8')), words
-                    -- The same as gaia.memory_words gives for these texts, in a third of the time.
+                    -- Faster than gaia.memory_words, which would also split these made-up words at their numbers.
                     from drawn, lateral (
                         select array_agg(distinct owner || ':' || word collate "C") as words
                         from unnest(string_to_array(content, ' ')) word) w)

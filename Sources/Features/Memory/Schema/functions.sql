@@ -9,15 +9,19 @@
 create or replace function gaia.memory_words(owner bigint, language text, content text, is_query boolean default false) returns text[]
 language plpgsql stable set client_min_messages = warning as $$
 declare
+    parts text;
     pairs text[];
 begin
-    -- The fraction slash becomes a slash, and soft hyphens go.
-    content := translate(normalize(regexp_replace(content, '[\u00bc-\u00be\u2150-\u215e\u2122]', ' \& ', 'g'), nfkc), U&'\2044\00ad', '/');
+    -- The fraction and division slashes become a slash, and soft hyphens go.
+    content := translate(
+        normalize(regexp_replace(content, '[\u00bc-\u00be\u2150-\u215e\u2122]', ' \& ', 'g'), nfkc), U&'\2044\2215\00ad', '//');
     -- Chinese and Japanese have no spaces, so each of their characters counts as a word.
     content := regexp_replace(content, '[\u3040-\u30ff\u3400-\u9fff]', ' \& ', 'g');
-    if not is_query and content ~ '[a-z][A-Z]|[0-9][A-Za-z]' then
-        -- Also the parts of reserveStock and 5kg.
-        content := content || ' ' || regexp_replace(content, '[a-z](?=[A-Z])|[0-9](?=[A-Za-z])', '\& ', 'g');
+    if not is_query then
+        -- Also the parts of reserveStock, HTTPServer and 5kg, and then those of python3 and v1.2.
+        parts := regexp_replace(content, '[a-z](?=[A-Z])|[A-Z](?=[A-Z][a-z]{2})|[0-9](?=[A-Za-z])', '\& ', 'g');
+        content := concat_ws(' ', content, nullif(parts, content),
+            nullif(regexp_replace(parts, '[[:alpha:]](?=[0-9])', '\& ', 'g'), parts));
     end if;
     -- a/b/c becomes "a/b b/c c".
     pairs := array(

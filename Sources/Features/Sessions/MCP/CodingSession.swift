@@ -17,6 +17,8 @@ actor CodingSession {
         /// How many log lines were sent. Nil for a claim of an earlier process, whose count is unknown.
         var lines: Int?
         var cancelReason: String?
+        /// The questions that were answered since the claim. A model can have lost them from its context.
+        var answered: [JSONValue] = []
         /// An outcome was sent, and may have been written. So the task is not lost if a renewal does not list it.
         var isSettling = false
 
@@ -46,6 +48,10 @@ actor CodingSession {
     private static let lockWait: Duration = .seconds(10)
     /// The pause after a failed heartbeat, and between two checks for a person's answer.
     private static let interval: Duration = .seconds(1)
+    /// A task that was just enqueued, or whose upstream task has just ended, is in the broker and is not counted. So the session waits
+    /// this long before it tells the model to stop.
+    private static let lastLookSeconds = 2
+    private static let answersMax = 50
     /// Clients kill a server about two seconds after they have closed its input.
     private static let leaveLimit: Duration = .milliseconds(1_500)
 
@@ -129,7 +135,13 @@ actor CodingSession {
         let renewal = try await send(.renew, as: owner, members)
         if question == asked {
             if asked == "" { question = nil }
-            if let text = renewal["answer"]?.string { (answer, question) = ((asked, text), "") }
+            if let text = renewal["answer"]?.string {
+                (answer, question) = ((asked, text), "")
+                if let asked, let earlier = claim?.answered.suffix(Self.answersMax - 1) {
+                    let entry = ["session": profile.name, "question": asked, "answer": text]
+                    claim?.answered = Array(earlier) + [JSONValue.object(entry.mapValues { .string($0) })]
+                }
+            }
         }
         let jobs = renewal["jobs"]?.array ?? []
         if let known, let current = claim, current.matches(known.job) {
@@ -167,29 +179,36 @@ actor CodingSession {
             if isDrained { return "No task." }
             let jobs = try await renew()
             if let claim, jobs.contains(where: claim.matches) {
-                return "You already have this task:\n" + Self.text(claim.job)
+                return "You already have this task:\n" + Self.text(claim.job, answered: claim.answered)
             }
             claim = nil
             // The model must read about a loss first, because the next task can be the same one.
             guard loss == nil, let owner = registration?.owner else { return "No task. Call next_task again." }
-            let response = try await send(.claim, as: owner, ["request": .string(requestID)], wait: waitSeconds)
-            try Task.checkCancellation()
-            requestID = UUID().uuidString
-            if let job = response["jobs"]?[0], registration?.owner == owner {
-                claim = Claim(job: job, lines: 0)
-                return "This is your task:\n" + Self.text(job)
-            }
-            switch response["status"]?.string {
-            case "draining": return "No task."
-            case "busy": return "No task, because you are busy. To end that, call set_busy with 0 minutes."
-            case "waiting":
-                return "No task, because you wait for a person. To end that, call ask_person with an empty question."
-            default: return TaskCounts(try await client.send("/v1/sessions/tasks", nil)).advice
-            }
+            return try await claimTask(as: owner, waitSeconds: waitSeconds, isLastLook: false)
         }
     }
 
-    private static func text(_ job: JSONValue) -> String {
+    private func claimTask(as owner: WorkerEpoch, waitSeconds: Int, isLastLook: Bool) async throws -> String {
+        let response = try await send(.claim, as: owner, ["request": .string(requestID)], wait: waitSeconds)
+        try Task.checkCancellation()
+        requestID = UUID().uuidString
+        if let job = response["jobs"]?[0], registration?.owner == owner {
+            claim = Claim(job: job, lines: 0)
+            return "This is your task:\n" + Self.text(job)
+        }
+        switch response["status"]?.string {
+        case "draining": return "No task."
+        case "busy": return "No task, because you are busy. To end that, call set_busy with 0 minutes."
+        case "waiting":
+            return "No task, because you wait for a person. To end that, call ask_person with an empty question."
+        default:
+            let counts = TaskCounts(try await client.send("/v1/sessions/tasks", nil))
+            if counts.isWorthWaiting || isLastLook { return counts.advice }
+            return try await claimTask(as: owner, waitSeconds: Self.lastLookSeconds, isLastLook: true)
+        }
+    }
+
+    private static func text(_ job: JSONValue, answered: [JSONValue] = []) -> String {
         var task: [String: JSONValue] = [:]
         if case .object(let payload)? = job["payload"] { task = payload }
         for name in ["id", "attempt", "max_attempts", "claim_limit_ms", "deadline_ms", "notes"] where job[name] != .null
@@ -198,6 +217,10 @@ actor CodingSession {
         }
         if case .object(let briefing)? = job["briefing"] {
             for (name, value) in briefing where value != .array([]) && value != .number(0) { task[name] = value }
+        }
+        if !answered.isEmpty {
+            let earlier = task["questions"]?.array ?? []
+            task["questions"] = .array(earlier + answered)
         }
         return JSONValue.object(task).text()
     }

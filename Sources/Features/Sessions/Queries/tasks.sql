@@ -38,8 +38,19 @@ where t.key = $1;
 -- $1 the most to count in a stage
 with stuck as materialized (
     select bucket from gaia.stuck_bucket
+), asking as materialized (
+    select id from gaia.live_session where status = 'waiting'
+), missing as materialized (
+    select distinct key
+    from (select * from gaia.dependency where subsystem = 'session' and state = 'waiting' order by key limit 10 * $1::int8) d
+    where upstream_subsystem = 'session' and not exists (select from gaia.job where subsystem = 'session' and key = d.upstream_key offset 0)
+      and not exists (select from gaia.dependency where subsystem = 'session' and key = d.key and state = 'blocked' offset 0)
 ), staged (stage, key) as not materialized (
-    select 'running', key from gaia.backlog where subsystem = 'session' and taken_at is not null
+    select 'running', key from gaia.backlog
+    where subsystem = 'session' and taken_at is not null and worker <> all (array(select id from asking))
+    union all
+    select 'asking', b.key from asking a, lateral (select subsystem, key from gaia.backlog where worker = a.id offset 0) b
+    where b.subsystem = 'session'
     union all
     select 'ready', t.key from gaia.task_heads() h, lateral (select key from gaia.ready_task where bucket = h.bucket offset 0) t
     where h.bucket <> all (array(select bucket from stuck))
@@ -51,12 +62,19 @@ with stuck as materialized (
     select 'scheduled', key from gaia.backlog where subsystem = 'session' and state = 'away'
     union all
     select 'scheduled', key from gaia.scheduled_job s
-    where subsystem = 'session' and due_at + '0' < gaia.never()
+    where subsystem = 'session' and due_at + '0' <= now() + interval '1 hour'
+      and not exists (select from gaia.backlog where key = s.key and subsystem = 'session' offset 0)
+    union all
+    select 'later', key from gaia.scheduled_job s
+    where subsystem = 'session' and due_at + '0' > now() + interval '1 hour' and due_at + '0' < gaia.never()
       and not exists (select from gaia.backlog where key = s.key and subsystem = 'session' offset 0)
     union all
     select 'waiting', key
     from (select distinct key from gaia.dependency where subsystem = 'session' and state = 'waiting' and not is_call order by key) d
     where not exists (select from gaia.dependency where subsystem = 'session' and key = d.key and state = 'blocked' offset 0)
+      and key not in (select key from missing)
+    union all
+    select 'missing', key from missing
     union all
     select 'blocked', key
     from (select distinct key from gaia.dependency where subsystem = 'session' and state = 'blocked' and not is_call order by key) d
@@ -79,7 +97,7 @@ select (jsonb_object_agg(s.stage, (
         where (select finished_at is null or state = s.stage from gaia.job where subsystem = 'session' and key = t.key)
         limit $1::int8) t))
     || jsonb_build_object('paused', exists (select from gaia.pause where scope in ('*', 'session', 'session.task.v1'))))::text
-from unnest('{running, ready, scheduled, waiting, stuck, blocked, discarded, indeterminate}'::text[]) as s (stage);
+from unnest('{running, asking, ready, scheduled, later, waiting, missing, stuck, blocked, discarded, indeterminate}'::text[]) as s (stage);
 
 -- name: taskCursorsExpire
 delete from gaia.task_cursor

@@ -64,13 +64,15 @@ create or replace function gaia.reserving_tasks(heads gaia.ready_task[], has_lim
 language plpgsql as $$
 declare
     tasks gaia.ready_task[] := '{}';
-    most integer;
-begin
     -- If all have one priority, only the first matters.
-    foreach most in array (
-        select case when min(priority) = max(priority) then '{1, 10}'::integer[] when count(*) > 0 then '{10}' else '{}' end
-        from unnest(heads) where paths <> '{}')
-    loop
+    most integer := (
+        select case when min(priority) = max(priority) then 1 when count(*) > 0 then 10 end from unnest(heads) where paths <> '{}');
+    closed text[] := '{}';
+    limited text[];
+begin
+    -- A further round looks past the subjects that are at a limit.
+    for round in 1..10 loop
+        exit when most is null;
         tasks := array(
             select t
             from (
@@ -79,22 +81,31 @@ begin
                     select bucket from (select * from unnest(heads) where paths <> '{}' order by priority desc, since, turn offset 0) h
                     where h.capabilities = '{}'
                        or exists (select from gaia.live_session w where w.status = 'ready' and w.capabilities @> h.capabilities)
-                    limit most
+                    limit case when closed = '{}' then most end
                 ) h
                 cross join lateral (
-                    select t, priority, since, turn from gaia.ready_task t where bucket = h.bucket order by since, turn limit most) n
+                    select t, priority, since, turn from gaia.ready_task t
+                    where bucket = h.bucket and subject <> all (closed) order by since, turn limit most) n
                 order by priority desc, since, turn
                 offset 0
             ) n
             where (select finished_at is null and coalesce(deadline_at > now(), true)
                     from gaia.job where subsystem = 'session' and key = (t).key)
-              and (not has_limits or (gaia.limit_room('session', null, (t).subject)).room > 0)
             limit most);
-        if tasks <> '{}' then
-            tasks[1].priority := tasks[1].priority + 1;
-            exit;
+        limited := '{}';
+        if has_limits then
+            limited := array(
+                select subject from (select distinct subject from unnest(tasks) offset 0) s
+                where (gaia.limit_room('session', null, subject)).room <= 0);
+            tasks := array(select t from unnest(tasks) t where t.subject <> all (limited));
         end if;
+        exit when limited = '{}' and (tasks <> '{}' or most = 10);
+        closed := closed || limited;
+        most := 10;
     end loop;
+    if tasks <> '{}' then
+        tasks[1].priority := tasks[1].priority + 1;
+    end if;
     return tasks;
 end $$;
 

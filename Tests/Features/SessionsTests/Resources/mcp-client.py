@@ -166,9 +166,13 @@ async def follow_ups():
         await b("next_task", "1 running; 2 blocked until earlier jobs finish. Call next_task again", wait_seconds=0)
 
         await a("ask_person", "No answer yet", question="Drop the table?", wait_seconds=0)
+        await b("next_task", "Tasks: 1 waiting for a person's answer; 2 blocked", wait_seconds=0)
         await a("give_back_task", id=one, reason="nobody answers")
         await gaia("session", "answer", name, "No, never")
         assert (await b.take())["questions"] == [{"session": name, "question": "Drop the table?", "answer": "No, never"}]
+        await b("ask_person", question="Rename it?", wait_seconds=0)
+        await gaia("session", "answer", next(s["name"] for s in await sessions() if s["name"] != name), "Yes")
+        assert [q["answer"] for q in (await b.take("You already have"))["questions"]] == ["No, never", "Yes"]
         await b("add_task", "lacks the grant enqueue:session", error=True, title="mine")
         await b("finish_task", id=one, outcome="succeeded", summary="kept it")
         task = await b.take()
@@ -179,6 +183,10 @@ async def follow_ups():
         while "again" in (text := await b("next_task", wait_seconds=1)):
             pass
         assert "1 blocked by a job that did not succeed; 1 discarded. They need a person" in text, text
+        await a("add_task", title="typo", after=["session/nothing"])
+        await gaia("enqueue", "--type", "session.task.v1", "--delay", "48h", "--payload", '{"title": "later"}')
+        text = await b("next_task", "1 due in more than an hour; 1 blocked by a task that does not exist", wait_seconds=0)
+        assert "Stop" in text, text
 
 
 async def logged(job):
