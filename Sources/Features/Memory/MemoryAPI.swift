@@ -82,7 +82,7 @@ final class MemoryAPI: WebPart {
                 return try await store.list(call.filter(), after: after, as: principal)
             },
             route(.post, "search") { try await store.search($0.decode(SearchParameters.schema), as: $1) },
-            route(.get, "context", query: filters + ["about", "budget", "min_similarity"]) { call, principal in
+            route(.get, "context", query: filters + ["about", "budget", "limit", "min_similarity"]) { call, principal in
                 let budget = try call.number("budget", MemoryContext.budgetRange) ?? MemoryContext.budgetDefault
                 return try await store.context(call.filter(), budget: budget, as: principal)
             },

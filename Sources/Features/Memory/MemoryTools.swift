@@ -1,5 +1,6 @@
 import FleetHost
 import FleetModel
+import FleetWeb
 
 /// The tools for memories, as the model sees them. Sessions with the same token share their memories.
 struct MemoryTools: Sendable {
@@ -58,13 +59,15 @@ struct MemoryTools: Sendable {
                 "limit": .integer(description: "5 when absent", min: 1, max: 20),
             ], required: ["query"]
         ) { arguments in
-            let answer = try await send(
-                "POST", "/memories/search",
-                [
-                    "user": .string(user), "query": .string(try arguments.string("query") ?? ""),
-                    "limit": .number(Double(try arguments.integer("limit", 1...20) ?? 5)),
-                ])
-            let lines = (answer["memories"]?.array ?? []).map { memory in
+            let search = SearchParameters(user: user, query: try arguments.string("query") ?? "")
+            try search.validate()
+            // A context, unlike a search, leaves out what is unrelated.
+            let query = FormEncoding.text(of: [
+                "user": user, "about": search.query ?? "", "limit": "\(try arguments.integer("limit", 1...20) ?? 5)",
+                "budget": "\(MemoryContext.budgetRange.upperBound)",
+            ])
+            let answer = try await send("GET", "/memories/context?\(query)")
+            let lines = (answer["memories"]?.array ?? []).filter { $0["ended_at"]?.string == nil }.map { memory in
                 var members: [String: JSONValue] = [:]
                 for name in ["id", "content", "session", "happened_at", "similarity"] { members[name] = memory[name] }
                 return JSONValue.object(members).text()

@@ -21,6 +21,8 @@ struct SearchHit: Sendable {
     /// The share of the query's words that it has.
     var coverage = 0.0
     var similarity: Double?
+    /// If it is a question, the next memory of its session.
+    var answer: Int64?
 
     /// Without a vector, a shared word must do.
     func isSimilar(atLeast minimum: Double) -> Bool { similarity.map { $0 >= minimum } ?? (coverage > 0) }
@@ -108,12 +110,13 @@ extension MemoryStore {
     /// The best memories about the query that fit into `budget` tokens. Without a query, the newest.
     package func context(_ search: SearchParameters, budget: Int, as principal: String) async throws -> MemoryContext {
         var search = search
+        let limit = search.limit ?? Self.hitsMax
         search.limit = Self.hitsMax
         try search.validateFilters()
         let hits: [SearchHit]
         var notice: String?
         if search.query == nil {
-            let values: [PostgresValue] = [.text(principal), .text(search.user), .int32(Int32(Self.hitsMax))]
+            let values: [PostgresValue] = [.text(principal), .text(search.user), .int32(Int32(limit))]
             hits = try await execute(SQL.latest, search.filterValues + values, as: principal).map {
                 try SearchHit(id: $0.get(0))
             }
@@ -123,7 +126,9 @@ extension MemoryStore {
             let (output, ranked, _) = try await rank(search, as: principal, nil)
             // A model knows little about an identifier, so a memory with all words of the topic stays.
             let minimum = search.similarityMin ?? settings.similarityMin
-            (hits, notice) = (ranked.filter { $0.coverage >= 1 || $0.isSimilar(atLeast: minimum) }, output.notice)
+            let related = ranked.filter { $0.coverage >= 1 || $0.isSimilar(atLeast: minimum) }
+            let kept = Set(related.map(\.id) + related.compactMap(\.answer))
+            (hits, notice) = (Array(ranked.filter { kept.contains($0.id) }.prefix(limit)), output.notice)
         }
         var found = try await read(hits.map(\.id), withReplacements: true, as: principal)
         for hit in hits { found[hit.id]?.similarity = hit.similarity }
@@ -194,6 +199,7 @@ extension MemoryStore {
         var best: [Int64: Double] = [:]
         for row in try await execute(SQL.neighbours, [.int64Array(Array(hits.keys))], as: principal) {
             let (id, neighbour): (Int64, Int64) = try (row.get(0), row.get(1))
+            if try row.get(2, as: Bool.self) { hits[id]?.answer = neighbour }
             if scope.passes(neighbour) { best[neighbour] = max(best[neighbour] ?? 0, hits[id]?.score ?? 0) }
         }
         for (id, score) in best { hits[id, default: SearchHit(id: id)].score += score / 2 }

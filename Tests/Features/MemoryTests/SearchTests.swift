@@ -105,6 +105,9 @@ struct MemorySearchTests {
             let answer = try await memories.add("A tortoise") { $0.session = "one" }
             try await memories.add("Goodbye") { $0.session = "one" }
             #expect(try await memories.search("pets").ids == [question, answer])
+            let about = SearchParameters(user: "ada", query: "pets")
+            let context = try await memories.store.context(about, budget: 100, as: Memories.principal)
+            #expect(context.memories.map(\.id) == [question, answer])
             #expect(try await memories.search("pets") { $0.tags = ["asked"] }.ids == [question])
             try await memories.add("A hare") { $0.replaces = answer }
             #expect(try await memories.search("pets").ids == [question])

@@ -52,15 +52,15 @@ order by m.happened_at desc, m.id desc
 limit $9;
 
 -- name: neighbours
--- Pairs of a memory and the one just before or after it in its session.
+-- Pairs of a memory and the one just before or after it in its session. What follows a question is its answer.
 -- $1 ids
-select m.id, n.id as neighbour
+select m.id, n.id as neighbour, n.is_next and m.content ~ '[?\uff1f]\s*$' as is_answer
 from gaia.memory m, lateral (
-    (select id from gaia.memory
+    (select id, false as is_next from gaia.memory
      where owner = m.owner and session = m.session and session <> '' and (happened_at, id) < (m.happened_at, m.id)
      order by happened_at desc, id desc limit 1)
     union all
-    (select id from gaia.memory
+    (select id, true from gaia.memory
      where owner = m.owner and session = m.session and session <> '' and (happened_at, id) > (m.happened_at, m.id)
      order by happened_at, id limit 1)) n
 where m.id = any ($1::int8[]) and octet_length(m.session) > 0;

@@ -170,7 +170,8 @@ begin
                 using errcode = 'GM409';
         end if;
         update gaia.memory set replaced_by = m.id where owner = u.id and ended_at is not null and replaced_by = replaces;
-        update gaia.memory set replaced_by = m.id, ended_at = coalesce(ended_at, the_time, now()) where id = replaces;
+        update gaia.memory set replaced_by = m.id, ended_at = coalesce(ended_at, greatest(happened_at, coalesce(the_time, now())))
+        where id = replaces;
     end if;
     if job_key is not null then
         perform gaia.memory_note_job(job_key, u.id, array[m.id]);

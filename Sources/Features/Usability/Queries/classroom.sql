@@ -127,7 +127,7 @@ select learner, coalesce(name, learner), usability.question($1, lesson, item, le
     learner = any (array(select learner from usability.alert where class = $1 and closed_at is null and has_asked))
 from usability.learner_state
 where class = $1 and ($2::text is null or learner = $2)
-order by lower(coalesce(name, learner) collate "default"), learner
+order by lower(normalize(coalesce(name, learner), nfd) collate "default"), learner
 limit 500;
 
 -- name: pageRatings
@@ -153,7 +153,7 @@ select l.key, n.name, usability.question($1, l.value ->> 'lesson', l.value ->> '
 from usability.snapshot s, jsonb_each(s.learners) l,
     coalesce((select name from usability.member where class = $1 and learner = l.key), l.key) as n (name)
 where s.class = $1 and s.at = $2
-order by lower(n.name), 1
+order by lower(normalize(n.name, nfd)), 1
 limit 500;
 
 -- name: pageSnapshot

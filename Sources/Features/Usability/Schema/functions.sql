@@ -6,8 +6,12 @@ select minute, lesson, sum(events) as events, sum(correct) as correct, sum(error
 from usability.event_count
 group by minute, lesson;
 
+-- One wrong first answer is no struggle, unless at least three learners and half of all have given one.
 create or replace view usability.heat as
-select class, lesson, item, count(*) as learners, count(*) filter (where has_struggled) as struggled, min(at) as first_at
+select class, lesson, item, count(*) as learners,
+    case when count(*) filter (where is_wrong) >= greatest(3, count(*) / 2.0) then count(*) filter (where has_struggled or is_wrong)
+        else count(*) filter (where has_struggled) end as struggled,
+    min(at) as first_at
 from usability.progress
 group by class, lesson, item;
 
