@@ -96,7 +96,7 @@ struct MemoryCommand: AsyncParsableCommand {
         @Option(name: .long, help: "The session in which it was learned.")
         var session: String?
         @Option(
-            name: .long, help: ArgumentHelp("When it happened; default: now.", valueName: "time"),
+            name: .long, help: ArgumentHelp("When it happened; default: now.", valueName: "timestamp"),
             transform: { text in
                 guard let time = RFC3339.date(text) else {
                     throw ValidationError("give a time such as 2026-01-31T08:00:00Z")
