@@ -93,7 +93,7 @@ struct MemoryCommand: AsyncParsableCommand {
         var language: String?
         @Option(name: .long, help: ArgumentHelp("A memory that is no longer true.", valueName: "id"))
         var replaces: Int64?
-        @Option(name: .long, help: "The session in which it was learned.")
+        @Option(name: .long, help: "The session that it belongs to.")
         var session: String?
         @Option(
             name: .long, help: ArgumentHelp("When it happened; default: now.", valueName: "timestamp"),

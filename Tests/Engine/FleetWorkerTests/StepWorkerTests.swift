@@ -162,7 +162,7 @@ struct StepWorkerTests {
                 try await context.step("charge", isRepeatable: false) {
                     _ = try await bank.charge(Order())
                     if context.attempt > 1 { return "paid" }
-                    // As if the worker had given up waiting for this write.
+                    // Simulates a write that commits after the worker has timed out.
                     try await pool.script(
                         #"select gaia.write_step('test', 'k', \#(context.token), '\#(verb)', 'charge', '"paid"', 0, false)"#
                     )

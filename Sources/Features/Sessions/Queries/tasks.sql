@@ -34,7 +34,7 @@ from gaia.ready_task t, gaia.path_user(t) as u (key), (select $2::int8 * interva
 where t.key = $1;
 
 -- name: taskCounts
--- `TaskCounts` in openapi.json. The state of jobs has no index, so each stage comes from the table in which its tasks wait.
+-- Counts tasks by stage (`TaskCounts` in openapi.json). gaia.job has no index on its state, so this reads the smaller tables.
 -- $1 the most to count in a stage
 with stuck as materialized (
     select bucket from gaia.stuck_bucket
