@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/time.h>
 #include <time.h>
 
@@ -312,6 +313,9 @@ char *gaia_floor_loop(
     if (error == NULL) error = open_link(broker, &link);
     // The broker sends the next batch while the current one is processed.
     if (error == NULL) error = subscribe(link, queue, limit * 2 > 2000 ? 2000 : limit * 2);
+    char name[16];
+    prctl(PR_GET_NAME, name);
+    prctl(PR_SET_NAME, GAIA_FLOOR_THREAD);
     double begin = 0, end = 0;
     *count = 0;
     while (error == NULL) {
@@ -340,6 +344,7 @@ char *gaia_floor_loop(
         }
     }
     *seconds = end - begin;
+    prctl(PR_SET_NAME, name);
     close_link(link);
     close_publisher(&publisher);
     PQfinish(connection);

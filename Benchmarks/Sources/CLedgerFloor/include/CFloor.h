@@ -47,6 +47,9 @@ char *_Nullable gaia_floor_settle(
     const struct gaia_floor_ledger *_Nonnull ledger, const char *_Nonnull prefix, long count, int batch,
     double *_Nonnull seconds);
 
+/// The name of a thread while it runs `gaia_floor_loop`.
+#define GAIA_FLOOR_THREAD "floor-loop"
+
 /// Consumes messages in batches of at most `batch`. Claims and completes them, publishes a result of `bytes` bytes for each to
 /// `exchange`, waits for the confirms, and acknowledges the messages. Ends when no message has arrived for `idle` seconds.
 ///

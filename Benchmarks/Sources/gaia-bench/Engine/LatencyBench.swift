@@ -14,6 +14,8 @@ struct LatencyBench: Benchmark {
 
             result: from publish to result, one job at a time (500), and then at a steady rate. At that rate, the time begins \
             when a job was due to be published, so a delay counts for all jobs that it affects.
+            floor: the steady rate, for the workers and in turns for a loop in C that has the ledger's statements, but no handlers, \
+            leases or retries. It also shows their processor time and thread switches (3).
             relay: from the commit of an enqueue by SQL to the claim (500).
             urgent: from the confirm of an urgent job to its claim, while 10,000 others fill all slots and the queue (100).
             rescue: from SIGKILL of a worker until another has claimed its job (50).
@@ -21,17 +23,19 @@ struct LatencyBench: Benchmark {
             republish: until a job is claimed whose message is lost, while 500 to 1,000 others are in the queue (5).
             """)
 
-    enum Phase: String, CaseIterable, ExpressibleByArgument { case result, relay, urgent, rescue, failover, republish }
+    enum Phase: String, CaseIterable, ExpressibleByArgument {
+        case result, floor, relay, urgent, rescue, failover, republish
+    }
 
     @Option(parsing: .upToNextOption, help: "The phases to run.")
     var only = [Phase.result]
     @Option(help: "The number of measurements in each phase.")
     var rounds: Int?
-    @Option(help: "For result: the jobs per second.")
+    @Option(help: "For result and floor: the jobs per second.")
     var rate = 1_000
-    @Option(help: "For result: the seconds to publish at this rate.")
+    @Option(help: "For result and floor: the seconds to publish at this rate.")
     var seconds = 30
-    @Option(help: "For result: the number of worker processes.")
+    @Option(help: "For result and floor: the number of worker processes, and of loops in C.")
     var workers = 2
     @Option(help: "For republish: the number of finished jobs in the ledger.")
     var finished = 1_000_000
@@ -45,6 +49,7 @@ struct LatencyBench: Benchmark {
             try await Lab.run(report, settings: phase == .republish ? settings : [:]) { lab in
                 switch phase {
                 case .result: try await result(lab)
+                case .floor: try await floor(lab)
                 case .relay: report.add("from enqueue by SQL to claim", times: try await relay(lab))
                 case .urgent: report.add("from urgent publish to claim", times: try await urgent(lab))
                 case .rescue: report.add("from worker's kill to next claim", times: try await rescue(lab))
@@ -61,40 +66,36 @@ struct LatencyBench: Benchmark {
         let (warmUp, singles) = (50, rounds ?? 500)
         let alone = try await lab.keepRunning([.noop], each: 1, keys: "single-") { $0 < warmUp + singles }
         lab.report.add("one job at a time", times: Array(alone[0].times.dropFirst(warmUp)))
-        try await lab.withResults { results in
-            let (keys, count, begin) = ("steady-", rate * seconds, ContinuousClock.now + .milliseconds(100))
-            async let offering: Void = offer(count, keys, from: begin, lab)
-            var times: [Int: Duration] = [:]
-            try await results.read { batch in
-                let now = ContinuousClock.now
-                for result in batch where result.key.hasPrefix(keys) {
-                    guard let number = Int(result.key.dropFirst(keys.count)), times[number] == nil else { continue }
-                    times[number] = now - due(number, begin)
-                }
-                return times.count == count
-            }
-            try await offering
-            lab.report.add("\(Terminal.grouped(rate)) jobs/s for \(seconds) s", times: Array(times.values))
-        }
+        let times = try await lab.run(Load(count: rate * seconds, keys: "steady-"), perSecond: rate)
+        lab.report.add("\(Terminal.grouped(rate)) jobs/s for \(seconds) s", times: times)
     }
 
-    private func due(_ number: Int, _ begin: ContinuousClock.Instant) -> ContinuousClock.Instant {
-        begin + .seconds(number) / rate
-    }
-
-    /// Publishes each job when it is due, and does not wait for the broker's confirms.
-    private func offer(_ count: Int, _ keys: String, from begin: ContinuousClock.Instant, _ lab: Lab) async throws {
-        try await withThrowingDiscardingTaskGroup { group in
-            var next = 0
-            while next < count {
-                try await Task.sleep(until: due(next, begin), tolerance: .zero)
-                let (now, first) = (ContinuousClock.now, next)
-                while next < count, due(next, begin) <= now { next += 1 }
-                let jobs = (first..<next).map { JobKind.noop.job(keys, $0) }
-                group.addTask { try await lab.publish(jobs) }
-                if first / rate != next / rate { showProgress(next, of: count, "jobs") }
+    private func floor(_ lab: Lab) async throws {
+        let floor = LedgerFloor(lab: lab, jobs: rate * seconds, batch: 250)
+        try await inTurns(["gaia", "C"], rounds: rounds ?? 3) { name, keys in
+            if name == "gaia" {
+                let processes = try await lab.start(workers: workers).compactMap(lab.fleet.processID)
+                try await steady(name, keys, lab) { try ThreadUsage(of: processes) }
+                return try await lab.fleet.stop()
+            }
+            let statements = try await lab.store.floorStatements()
+            try await withThrowingDiscardingTaskGroup { group in
+                for _ in 0..<workers { group.addTask { try await floor.loop(statements) } }
+                try await steady(name, keys, lab, usage: LedgerFloor.usage)
             }
         }
+        for figure in ["p99", "processor time"] { lab.report.addRatio("gaia: \(figure)", to: "C: \(figure)") }
+    }
+
+    private func steady(_ name: String, _ keys: String, _ lab: Lab, usage: () throws -> ThreadUsage) async throws {
+        _ = try await lab.run(Load(count: rate, keys: "warm-\(keys)"), perSecond: rate)
+        let (count, before) = (rate * seconds, try usage())
+        let times = Spread(try await lab.run(Load(count: count, keys: keys), perSecond: rate))
+        let after = try usage()
+        lab.report.add("\(name): p50", times.p50, "ms")
+        lab.report.add("\(name): p99", times.p99, "ms")
+        lab.report.add("\(name): processor time", (after.seconds - before.seconds) * 1e6 / Double(count), "µs/job")
+        lab.report.add("\(name): thread switches", (after.switches - before.switches) / Double(count), "per job")
     }
 
     private func relay(_ lab: Lab) async throws -> [Duration] {

@@ -43,22 +43,26 @@ struct LedgerFloor: Sendable {
     func loop(_ statements: FloorStatements, _ keys: String, threads: Int) async throws -> Double {
         try await withThrowingTaskGroup(of: Void.self) { group in
             let outcome = try await lab.run(backlog: Load(count: jobs, keys: keys)) {
-                for _ in 0..<threads {
-                    group.addTask {
-                        _ = try await rate(statements) { broker, ledger, seconds in
-                            var count = 0
-                            return gaia_floor_loop(
-                                &broker, &ledger, Lab.noopQueue, FleetBroker.resultsExchange,
-                                "\(NoopParameters.type).succeeded", Self.bytes, batch, 2, &count, &seconds)
-                        }
-                    }
-                }
+                for _ in 0..<threads { group.addTask { try await loop(statements) } }
                 return []
             }
             try await group.waitForAll()
             return outcome.steadyPerSecond
         }
     }
+
+    /// Runs the whole loop on one thread, until no job has arrived for two seconds.
+    func loop(_ statements: FloorStatements) async throws {
+        _ = try await rate(statements) { broker, ledger, seconds in
+            var count = 0
+            return gaia_floor_loop(
+                &broker, &ledger, Lab.noopQueue, FleetBroker.resultsExchange, "\(NoopParameters.type).succeeded",
+                Self.bytes, batch, 2, &count, &seconds)
+        }
+    }
+
+    /// What the running loops have used.
+    static func usage() throws -> ThreadUsage { try ThreadUsage(of: [getpid()], name: GAIA_FLOOR_THREAD) }
 
     private typealias Call =
         @Sendable (inout gaia_floor_broker, inout gaia_floor_ledger, inout Double) -> UnsafeMutablePointer<CChar>?

@@ -142,7 +142,7 @@ final class SessionRun: Sendable {
             return events[row[0]]?.first { $0.token > token }.map { .seconds($0.at - end) }
         }
         let moves = try await number(
-            "select coalesce(sum(token - 1), 0) from gaia.job where key like 'kill-%' and token > 1")
+            "select coalesce(sum(jsonb_array_length(errors)), 0) from gaia.job where key like 'kill-%'")
         report.add("sessions killed", count: ends.count)
         report.add("tasks that had to move", count: claims.count)
         report.add("moves", count: moves)

@@ -175,6 +175,44 @@ extension Lab {
         return outcome
     }
 
+    /// Publishes each job when it is due, without waiting for the broker's confirms, and reads all results.
+    ///
+    /// - Returns: for each job in order, the time from when it was due until its result.
+    func run(_ load: Load, perSecond rate: Int) async throws -> [Duration] {
+        try await withResults(of: Set(load.kinds.map(\.type.subsystem))) { results in
+            let begin = ContinuousClock.now + .milliseconds(100)
+            let due: @Sendable (Int) -> ContinuousClock.Instant = { begin + .seconds($0) / rate }
+            async let offering: Void = publish(load, at: due)
+            var times: [Int: Duration] = [:]
+            try await results.read { batch in
+                let now = ContinuousClock.now
+                for result in batch where result.key.hasPrefix(load.keys) {
+                    guard let number = Int(result.key.dropFirst(load.keys.count)), times[number] == nil else {
+                        continue
+                    }
+                    times[number] = now - due(number)
+                    if number % rate == 0 { showProgress(number, of: load.count, "jobs") }
+                }
+                return times.count == load.count
+            }
+            try await offering
+            return (0..<load.count).compactMap { times[$0] }
+        }
+    }
+
+    private func publish(_ load: Load, at due: @Sendable (Int) -> ContinuousClock.Instant) async throws {
+        try await withThrowingDiscardingTaskGroup { group in
+            var next = 0
+            while next < load.count {
+                try await Task.sleep(until: due(next), tolerance: .zero)
+                let (now, first) = (ContinuousClock.now, next)
+                while next < load.count, due(next) <= now { next += 1 }
+                let jobs = (first..<next).map { load.kinds[$0 % load.kinds.count].job(load.keys, $0) }
+                group.addTask { try await publish(jobs) }
+            }
+        }
+    }
+
     /// Keeps a number of jobs of each kind running. It publishes a new job for each result, while `goesOn` returns true.
     ///
     /// - Parameter goesOn: gets the number of results so far.

@@ -35,3 +35,28 @@ struct ProcessTable {
         }
     }
 }
+
+/// What some threads have used since they started.
+struct ThreadUsage {
+    var seconds = 0.0
+    /// How often one of them got a core.
+    var switches = 0.0
+
+    /// - Parameter name: counts only the threads with this name.
+    init(of processes: [Int32], name: String? = nil) throws {
+        for process in processes {
+            for thread in try FileManager.default.contentsOfDirectory(atPath: "/proc/\(process)/task") {
+                // A thread can end at any time.
+                func fields(_ file: String) -> [Substring] {
+                    let text = try? String(contentsOfFile: "/proc/\(process)/task/\(thread)/\(file)", encoding: .utf8)
+                    return text?.split(whereSeparator: \.isWhitespace) ?? []
+                }
+                // Nanoseconds on a core, nanoseconds waiting for one, and time slices.
+                let numbers = fields("schedstat").compactMap { Double($0) }
+                guard numbers.count == 3, name == nil || fields("comm").first == name?[...] else { continue }
+                seconds += numbers[0] / 1e9
+                switches += numbers[2]
+            }
+        }
+    }
+}
