@@ -14,6 +14,8 @@ package struct GatewayRoute: Sendable, Hashable {
         case jobs([String])
         /// This path of `gaia web` replaces the prefix.
         case web(String)
+        /// `gaia web` of another fleet, at these addresses. It gets all requests for the route's host, and checks its own tokens.
+        case cell([String])
     }
 
     /// In lower case, without a port. Nil for any host.
@@ -44,15 +46,16 @@ extension GatewayRoute {
     /// It covers only this route: not one with a longer prefix, nor that of another host.
     var grant: Grant { Grant("route", name) }
     var service: String? { if case .service(let name) = target { name } else { nil } }
+    var cell: [String]? { if case .cell(let addresses) = target { addresses } else { nil } }
     /// Whether browsers can sign in on its host. No service is reachable there, because its scripts would have the origin of the pages.
-    var servesPages: Bool { prefix == "/" && target == .web("/") }
+    var servesPages: Bool { prefix == "/" && target == .web("/") || cell != nil }
 
     /// The types and subsystems that it runs.
     var jobs: [String] {
         switch target {
         case .job(let type): [type]
         case .jobs(let allowed): allowed
-        case .service, .web: []
+        case .service, .web, .cell: []
         }
     }
 
@@ -63,14 +66,17 @@ extension GatewayRoute: Decodable {
     private struct Row: Decodable {
         let host, service, job, web, healthPath: String?
         let prefix: String
-        let jobs: [String]?
+        let jobs, cell: [String]?
         let wait: Int
         let isPublic, stripsPrefix: Bool
     }
 
     package init(from decoder: any Decoder) throws {
         let row = try Row(from: decoder)
-        let targets = [row.service.map(Target.service), row.job.map(Target.job), row.web.map(Target.web)]
+        let targets: [Target?] = [
+            row.service.map(Target.service), row.job.map(Target.job), row.web.map(Target.web),
+            row.cell.map(Target.cell),
+        ]
         self.init(
             host: row.host, prefix: row.prefix, target: targets.compactMap(\.self).first ?? .jobs(row.jobs ?? []),
             wait: .seconds(row.wait), isPublic: row.isPublic, stripsPrefix: row.stripsPrefix, healthPath: row.healthPath
@@ -133,6 +139,8 @@ package struct InvalidEntry: Error, Sendable, CustomStringConvertible {
         "route_public": "a route to jobs cannot be public, because each job belongs to a principal",
         "route_web": "write the path of gaia web like /memories, without a slash at the end",
         "route_pages": "the pages need a host name of their own, which no service shares; add --host NAME",
+        "route_cell": "name 1 to 32 addresses of the cell's gaia web, such as 10.1.0.7:8080",
+        "route_cell_host": "a cell needs a whole host name; write: gaia route add / --host NAME --cell ADDRESS:PORT",
         "instance_owner": "this token was removed; register with another",
     ]
 }
@@ -156,10 +164,11 @@ extension FleetStore {
     package func putRoute(_ route: GatewayRoute) async throws {
         var values: [PostgresValue] = [.text(route.host ?? ""), .text(route.prefix)]
         switch route.target {
-        case .service(let name): values += [.text(name), .null, .null, .null]
-        case .job(let type): values += [.null, .text(type), .null, .null]
-        case .jobs(let allowed): values += [.null, .null, .textArray(allowed), .null]
-        case .web(let path): values += [.null, .null, .null, .text(path)]
+        case .service(let name): values += [.text(name), .null, .null, .null, .null]
+        case .job(let type): values += [.null, .text(type), .null, .null, .null]
+        case .jobs(let allowed): values += [.null, .null, .textArray(allowed), .null, .null]
+        case .web(let path): values += [.null, .null, .null, .text(path), .null]
+        case .cell(let addresses): values += [.null, .null, .null, .null, .textArray(addresses)]
         }
         values += [
             .int32(Int32(clamping: route.wait.components.seconds)), .bool(route.isPublic), .bool(route.stripsPrefix),

@@ -77,8 +77,8 @@ struct ProxyFiles {
         case "jwt": lines(jwtRules)
         case "pages_hosts": Self.matching(hosts: routes.filter(\.servesPages).compactMap(\.host))
         case "routes": lines(routes.flatMap(\.matching))
-        case "switches":
-            lines(routes.compactMap { route in route.service.map { "use_backend \($0) if \(route.isChosen)" } })
+        case "switches": lines(routes.flatMap(\.switching))
+        case "cells": routes.flatMap(\.cellBackends).map(lines).joined(separator: "\n\n")
         case "web_paths": lines(routes.filter { $0.service == nil }.flatMap(\.rewriting))
         case "web_servers": lines(Self.servers(of: Server.web, servers))
         case "socket_servers": lines(Self.servers(of: Server.webSockets, servers))
@@ -159,8 +159,34 @@ extension GatewayRoute {
         var conditions = ["{ var(req.segments) -m beg \(prefix == "/" ? prefix : prefix + "/") }"]
         if let host { conditions.append("{ \(ProxyFiles.matching(hosts: [host])) }") }
         if service != nil { conditions.append("!pages_host") }
-        return ["http-request set-var(txn.route,ifnotset) str(\(name)) if \(conditions.joined(separator: " "))"]
+        // A cell also takes the paths of the routes for any host.
+        let variable = cell == nil ? "txn.route,ifnotset" : "txn.route"
+        return ["http-request set-var(\(variable)) str(\(name)) if \(conditions.joined(separator: " "))"]
             + (isPublic ? ["acl public var(txn.route) -m str \(name)"] : [])
+    }
+
+    private var cellBackend: String { Server.cellPrefix + (host ?? "") }
+
+    /// The lines that choose its backend, unless that is our own `gaia web`.
+    fileprivate var switching: [String] {
+        if let service { return ["use_backend \(service) if \(isChosen)"] }
+        guard cell != nil else { return [] }
+        return [
+            "use_backend \(cellBackend):sockets if \(isChosen) { req.fhdr(upgrade) -m found }",
+            "use_backend \(cellBackend) if \(isChosen)",
+        ]
+    }
+
+    /// They are like the two backends of our own `gaia web`.
+    fileprivate var cellBackends: [[String]] {
+        guard let cell else { return [] }
+        let servers: [String] =
+            ["load-server-state-from-file none"]
+            + cell.enumerated().map { "server web-\($0) \($1) check inter 1s fall 2 rise 1" }
+        return [
+            ["backend \(cellBackend) from web"] + servers,
+            ["backend \(cellBackend):sockets from web", "http-reuse never", "option http-server-close"] + servers,
+        ]
     }
 
     /// Its lines in the backend.
@@ -176,6 +202,7 @@ extension GatewayRoute {
             case .job(let type): "set-path /gateway/run/\(type)"
             case .jobs: replacingPrefix(by: "/gateway/run")
             case .web(let path): path == prefix ? nil : replacingPrefix(by: path)
+            case .cell: nil
             }
         let waiting = "http-request set-query wait=\(wait.components.seconds) if \(isChosen) !{ query -m len gt 0 }"
         return (action.map { ["http-request \($0) if \(isChosen)"] } ?? []) + (jobs.isEmpty ? [] : [waiting])

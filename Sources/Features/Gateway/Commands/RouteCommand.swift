@@ -1,3 +1,4 @@
+import AddressPolicy
 import ArgumentParser
 import FleetConfiguration
 import FleetHost
@@ -30,7 +31,7 @@ struct RouteCommand: AsyncParsableCommand {
 
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Add a route to a service, to jobs or to gaia web, or replace the one with this prefix and host.")
+            abstract: "Add a route, or replace the one with this prefix and host.")
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var match: Match
@@ -48,6 +49,12 @@ struct RouteCommand: AsyncParsableCommand {
             name: .long,
             help: ArgumentHelp("Send requests to gaia web, with this in place of the prefix.", valueName: "path"))
         var web: String?
+        @Option(
+            name: .long,
+            help: ArgumentHelp(
+                "Send all requests for the host to gaia web of another fleet, at these IP addresses with ports.",
+                valueName: "a,b"))
+        var cell: [String] = []
         @Option(duration: "How long a request waits for its job. (default: 30s)", in: .zero ... .seconds(60))
         var wait: Duration?
         @Flag(name: .customLong("public"), help: "Allow requests without a token or the route's grant.")
@@ -58,25 +65,42 @@ struct RouteCommand: AsyncParsableCommand {
         var healthPath: String?
 
         private var allowed: [String] { Set(jobs.flatMap(SettingDescription.parts)).sorted() }
+        private var addresses: [String] { Set(cell.flatMap { SettingDescription.parts($0.lowercased()) }).sorted() }
 
         func validate() throws {
-            guard [service, job, jobs.first, web].count(where: { $0 != nil }) == 1 else {
-                throw ValidationError("give one of --service, --job, --jobs and --web")
+            guard [service, job, jobs.first, web, cell.first].count(where: { $0 != nil }) == 1 else {
+                throw ValidationError("give one of --service, --job, --jobs, --web and --cell")
             }
             guard service != nil || (!stripPrefix && healthPath == nil) else {
                 throw ValidationError("--strip-prefix and --health-path need --service")
             }
-            guard wait == nil || (service ?? web == nil && wait?.components.attoseconds == 0) else {
+            guard wait == nil || (job ?? jobs.first != nil && wait?.components.attoseconds == 0) else {
                 throw ValidationError("--wait needs --job or --jobs, and whole seconds")
+            }
+            if let address = addresses.first(where: { !Self.isEndpoint($0) }) {
+                throw ValidationError("write '\(address)' as an IP address and a port: 10.1.0.7:8080 or [fd00::7]:8080")
             }
             for name in allowed where !JobType.isSubsystem(name) {
                 do { _ = try JobType(validating: name) } catch { throw ValidationError(error.description) }
             }
         }
 
+        private static func isEndpoint(_ text: String) -> Bool {
+            guard let colon = text.lastIndex(of: ":"), UInt16(text[colon...].dropFirst()) ?? 0 > 0 else { return false }
+            let address = text[..<colon].filter { !"[]".contains($0) }
+            return IPAddress(address) != nil && text[..<colon] == (address.contains(":") ? "[\(address)]" : address)
+        }
+
+        private var target: GatewayRoute.Target {
+            if let service { return .service(service) }
+            if let job { return .job(job) }
+            if let web { return .web(web) }
+            return cell.isEmpty ? .jobs(allowed) : .cell(addresses)
+        }
+
         func run() async throws {
-            let target: GatewayRoute.Target =
-                service.map { .service($0) } ?? job.map { .job($0) } ?? web.map { .web($0) } ?? .jobs(allowed)
+            // The cell checks the tokens.
+            let isPublic = isPublic || !cell.isEmpty
             let route = GatewayRoute(
                 host: match.host, prefix: match.prefix, target: target, wait: wait ?? .seconds(30), isPublic: isPublic,
                 stripsPrefix: stripPrefix, healthPath: healthPath)
@@ -162,6 +186,10 @@ extension GatewayRoute {
     /// - Throws: ``InvalidEntry``, also if a gateway would not use the route to a service afterwards.
     func add(to store: FleetStore) async throws {
         let routes = try await store.gatewayState().routes.filter { $0.host == host && $0.name != name } + [self]
+        if routes.count > 1, let host, routes.contains(where: { $0.cell != nil }) {
+            throw InvalidEntry(
+                description: "a cell gets all requests for \(host), so that host can have no other route")
+        }
         if routes.contains(where: \.servesPages), let service = routes.compactMap(\.service).first {
             throw InvalidEntry(
                 description:
@@ -176,6 +204,7 @@ extension GatewayRoute {
         case .job(let type): "job \(type)"
         case .jobs(let allowed): "jobs \(allowed.joined(separator: ","))"
         case .web(let path): "web \(path)"
+        case .cell(let addresses): "cell \(addresses.joined(separator: ","))"
         }
     }
 
