@@ -256,7 +256,9 @@ let package = Package(
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
             "FleetWorker",
-            process + ["FleetCoordination", "FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
+            process + [
+                "FleetCoordination", "FleetBrokerHealth", "FleetObservability", "SystemThreads", coreMetrics, tracing,
+            ]),
         engine.library("FleetDispatcher", process + ["FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
         engine.library(
             "FleetConfiguration",

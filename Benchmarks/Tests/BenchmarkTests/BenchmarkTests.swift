@@ -56,6 +56,7 @@ struct BenchmarkTests {
             ]
         ),
         ("latency --rate 100 --seconds 2 --rounds 20", ["one job at a time", "100 jobs/s for 2 s"]),
+        ("latency --only floor --rate 100 --seconds 1 --rounds 1", ["gaia: p99 / C: p99", "C: thread switches"]),
         (
             "latency --only relay rescue failover --rounds 2",
             ["from enqueue by SQL to claim", "from worker's kill to next claim", "from leader's kill to publish"]

@@ -126,7 +126,9 @@ final class LinkDriver<Role: LinkRole> {
 
     private func stream(_ link: Link) throws(AMQPError) {
         while true {
-            try link.readFrames { (action, channel) throws(AMQPError) in try self.handle(action, channel, link) }
+            try InlineExecutor.runTasks { () throws(AMQPError) in
+                try link.readFrames { (action, channel) throws(AMQPError) in try self.handle(action, channel, link) }
+            }
             role.didReadInput()
             let now = Instant.now()
             var deadline = try role.work(link, now)

@@ -86,7 +86,7 @@ final class EngineLoop {
         let connected = connections.count - initializing.count
         let counts = Engine.Counts(connected: connected, busy: connected - free.count, waiting: waiters.count)
         engine.counts.withLock { $0 = counts }
-        outbox.deliver()
+        InlineExecutor.runTasks { outbox.deliver() }
     }
 
     private var nextDeadline: MonotonicInstant? {

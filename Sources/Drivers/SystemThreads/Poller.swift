@@ -105,10 +105,13 @@ package final class Wakeup: Sendable {
         _ = eventfd_write(descriptor, 1)
     }
 
-    package func clear() {
+    package func clear() { _ = takeSignals() }
+
+    fileprivate func takeSignals() -> Int {
         var count: eventfd_t = 0
         // Fails only when there was no signal.
         _ = eventfd_read(descriptor, &count)
+        return Int(count)
     }
 }
 
@@ -117,6 +120,8 @@ package final class Inbox<Message: Sendable>: Sendable {
     private struct State {
         var messages: [Message] = []
         var isClosed = false
+        /// Those that were not cleared yet, or are about to be sent.
+        var signals = 0
     }
 
     /// Readable while there are messages.
@@ -128,13 +133,16 @@ package final class Inbox<Message: Sendable>: Sendable {
     /// - Returns: false if it is closed; then the caller must answer the message.
     @discardableResult
     package func post(_ message: Message) -> Bool {
-        state.withLock { state in
-            guard !state.isClosed else { return false }
-            state.messages.append(message)
+        let count = state.withLock { state in
+            guard !state.isClosed else { return 0 }
             // One signal for all messages that the thread takes at once.
-            if state.messages.count == 1 { wakeup.signal() }
-            return true
+            if state.messages.isEmpty { state.signals += 1 }
+            state.messages.append(message)
+            return state.messages.count
         }
+        // Outside the lock, because the woken thread often takes this core at once, and then needs the lock.
+        if count == 1 { wakeup.signal() }
+        return count > 0
     }
 
     package func takeAll() -> [Message] { state.withLock { take(&$0) } }
@@ -148,8 +156,7 @@ package final class Inbox<Message: Sendable>: Sendable {
     }
 
     private func take(_ state: inout State) -> [Message] {
-        guard !state.messages.isEmpty else { return [] }
-        wakeup.clear()
+        if state.signals > 0 { state.signals -= wakeup.takeSignals() }
         defer { state.messages = [] }
         return state.messages
     }

@@ -10,6 +10,7 @@ import Logging
 import PostgresClient
 import ServiceLifecycle
 import Synchronization
+import SystemThreads
 import Tracing
 
 /// A worker: runs jobs with the given handlers until it is stopped, then drains.
@@ -345,7 +346,7 @@ public final class Worker: Service {
                 }
             }
             if !refusals.isEmpty { feed(.refused(refusals)) }
-            if !arrivals.isEmpty { feed(.arrived(arrivals)) }
+            if !arrivals.isEmpty { InlineExecutor.runTasks { feed(.arrived(arrivals)) } }
         }
     }
 }

@@ -5,6 +5,7 @@ import FleetModel
 import FleetStore
 import Glibc
 import Logging
+import SystemThreads
 
 /// Performs the core's actions, and reports the results to it.
 extension Worker {
@@ -32,8 +33,9 @@ extension Worker {
         switch action {
         case .consume: break
         // These tasks end, at the latest, when the worker closes its connections.
-        case .ask(let request): Task { feed(await answer(to: request)) }
-        case .publish(let batch, let lane): Task { await publish(batch, lane) }
+        case .ask(let request): Task(executorPreference: executor(of: action)) { feed(await answer(to: request)) }
+        case .publish(let batch, let lane):
+            Task(executorPreference: executor(of: action)) { await publish(batch, lane) }
         case .tick(let time):
             Task {
                 // This task is never cancelled.
@@ -64,6 +66,19 @@ extension Worker {
         }
     }
 
+    /// Small batches are handled on the I/O threads. Large ones would hold up other requests there, and so could the application's code
+    /// that decodes the payloads of a pick.
+    private func executor(of action: WorkerCore.Action) -> InlineExecutor? {
+        let count =
+            switch action {
+            case .ask(.claim(let batch, _)): batch.count
+            case .ask(.complete(let batch)): batch.count
+            case .publish(let batch, _): batch.count
+            default: Int.max
+            }
+        return count <= 16 ? .shared : nil
+    }
+
     /// Sets the prefetch limit of a subsystem's queues for this many slots.
     private func consume(_ subsystem: String, slots: Int) {
         for queue in [FleetBroker.urgentQueue(subsystem), FleetBroker.jobsQueue(subsystem)] {
@@ -88,27 +103,28 @@ extension Worker {
                     metadata: metadata(run))
             }
         }
+        let isAlone = runs.count == 1
         for run in runs {
             run.handler.set(
                 Task {
                     let outcome = await execute(run)
                     run.handler.end()
                     run.arrival.metrics.took(.now - run.startedAt, .run)
-                    await report(.ended(run, outcome))
+                    await report(.ended(run, outcome), isAlone: isAlone)
                 })
         }
     }
 
     /// Handlers that were started together often end together. The first one yields, and then reports them all. So they share one
     /// completion, and do not wait for the commit of the first.
-    private func report(_ ended: WorkerCore.Event) async {
+    private func report(_ ended: WorkerCore.Event, isAlone: Bool) async {
         let isFirst = endedHandlers.withLock { events in
             events.append(ended)
             return events.count == 1
         }
         guard isFirst else { return }
-        await Task.yield()
-        feed(endedHandlers.withLock { exchange(&$0, with: []) })
+        if !isAlone { await Task.yield() }
+        InlineExecutor.runTasks { feed(endedHandlers.withLock { exchange(&$0, with: []) }) }
     }
 
     private func execute(_ run: Run) async -> Outcome {

@@ -1,0 +1,31 @@
+import Glibc
+import PostgresClient
+import Synchronization
+import SystemThreads
+import TestSupport
+import Testing
+
+@Suite("Tasks that stay on the thread that resumes them")
+struct InlineExecutorTests {
+    @Test("A task that is started under a lock runs after it, on the same thread")
+    func sameThread() {
+        let thread = Mutex<pthread_t?>(nil)
+        InlineExecutor.runTasks {
+            thread.withLock { _ in
+                _ = Task(executorPreference: InlineExecutor.shared) { thread.withLock { $0 = pthread_self() } }
+            }
+        }
+        let seen = thread.withLock { $0 }
+        #expect(seen == pthread_self())
+    }
+
+    @Test("Tasks on the pool's own thread can send further statements, and close the pool")
+    func statements() async throws {
+        try await withPool(try sharedServerURL(), size: 1) { pool in
+            try await Task(executorPreference: InlineExecutor.shared) {
+                for _ in 0..<100 { #expect(try await pool.execute(sql("select 1")).single().get(0) == 1) }
+                await pool.close()
+            }.value
+        }
+    }
+}
