@@ -20,9 +20,11 @@ management:
 database:
   # The database's address. Do not write the password here: use GAIA_DATABASE_URL or database.password_file.
   # url: postgres://user@localhost:5432/gaia
+  # If database.url is a pooler: the same database without it, for one connection of each process (docs/scaling.md).
+  # direct_url: postgres://user@localhost:5432/gaia
   # A file that contains only the password. It replaces the password in the URL.
   # password_file: /run/secrets/database-password
-  # The size of a process's connection pool. A process also uses a few other connections (docs/database.md).
+  # The most connections of a process's pool under load. A process also uses a few others (docs/scaling.md).
   pool_size: 4
 
 worker:

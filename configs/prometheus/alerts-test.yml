@@ -626,7 +626,7 @@ tests:
           - exp_labels: {severity: warning, instance: d}
             exp_annotations:
               summary: "The database has few connections left"
-              description: "Raise max_connections or lower database.pool_size; docs/database.md says how many connections a process has."
+              description: "Raise max_connections or lower database.pool_size; docs/scaling.md says how many connections a process has."
               runbook_url: "https://example.org/docs/monitoring.md#gaiasessionshigh"
   # GaiaTransactionOld
   - <<: *usual

@@ -387,7 +387,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The database has few connections left"
-          description: "Raise max_connections or lower database.pool_size; docs/database.md says how many connections a process has."
+          description: "Raise max_connections or lower database.pool_size; docs/scaling.md says how many connections a process has."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/monitoring.md#gaiasessionshigh'
       - alert: GaiaTransactionOld
         expr: gaia_fleet_database_transaction_seconds > 300

@@ -17,7 +17,7 @@ struct GaiaBench: Program {
             BacklogBench.self,
             LatencyBench.self,
             EnqueueBench.self,
-            IdleBench.self,
+            IdleBench.self, ConnectionsBench.self,
             WorkflowBench.self,
             StepsBench.self,
             LimitsBench.self,

@@ -20,7 +20,7 @@ final class Connection {
         /// If a cancelled unit has not ended by this time, its connection is closed.
         var cancelDeadline: MonotonicInstant?
         var isRepeat: Bool
-        /// Number of leading results that are not for the caller (ROLLBACK, BEGIN).
+        /// Number of leading results that are not for the caller (ROLLBACK, BEGIN, settings).
         var hidden: Int
     }
 
@@ -78,8 +78,12 @@ final class Connection {
     var lease: Lease?
     /// The ``PostgresPool/client`` that got it last.
     var client: String?
-    /// Whether the lease has ended while some of its work is still in flight.
-    var isReleasing = false
+    /// The pool that uses it now.
+    var lane: Lane?
+    var busyTime: Stopwatch
+    /// Set behind a pooler: the statement that applies the settings to one transaction.
+    private var localSettings: String?
+    var isPooled: Bool { localSettings != nil }
     /// Starts a cancel request. Returns false if that failed.
     var startCancel: (OpaquePointer) -> Bool = { _ in false }
 
@@ -95,7 +99,19 @@ final class Connection {
         self.logger = logger
         self.outbox = outbox
         lastAnswer = .now
+        busyTime = Stopwatch(period: configuration.shrinksAfter, lastAnswer)
     }
+
+    /// Sends the first statement. It applies the settings and returns a row, unless a pooler has answered the login: a pooler
+    /// makes up the process id, because its server processes change.
+    func greet(_ now: MonotonicInstant, then complete: @escaping @Sendable (WorkUnit.Answer) -> Void) {
+        let sql = "SELECT \(configuration.settingCalls(isLocal: false)) WHERE pg_backend_pid() = \(backendProcessID)"
+        answerDeadline = now + configuration.connectTimeout
+        submit(WorkUnit(.calls([.init(sql: sql)]), context: .housekeeping, complete: complete), now)
+    }
+
+    /// From now on it leaves nothing on the server after a transaction: no setting and no prepared statement.
+    func markPooled() { localSettings = "SELECT \(configuration.settingCalls(isLocal: true))" }
 
     /// Whether nothing is in flight or queued, so that another caller can use the connection.
     var isIdle: Bool {
@@ -153,7 +169,7 @@ final class Connection {
 
     private func maySend(_ unit: WorkUnit) -> Bool {
         guard case .none = cancelling, case .pipeline = mode else { return false }
-        if unit.isAlone || inFlight.first?.unit.isAlone == true { return inFlight.isEmpty }
+        if isPooled || unit.isAlone || inFlight.first?.unit.isAlone == true { return inFlight.isEmpty }
         return inFlight.count < configuration.maxUnitsInFlight
     }
 
@@ -170,13 +186,15 @@ final class Connection {
         var entry = InFlight(unit: next.unit, isRepeat: next.isRepeat, hidden: 0)
         var steps: [ExpectedResults.Step] = []
         var sent = true
+        let settings = isPooled && (isClean || next.rollsBackFirst) && next.unit.fitsTransaction ? localSettings : nil
         switch next.unit.content {
         case .lease: preconditionFailure("leases are granted by the loop")
         case .script(let sql):
             mode = .script
-            sent = PQexitPipelineMode(handle.raw) == 1 && PQsendQuery(handle.raw, sql) == 1
+            let script = settings.map { "\($0);\n\(sql)" } ?? sql
+            sent = PQexitPipelineMode(handle.raw) == 1 && PQsendQuery(handle.raw, script) == 1
         case .calls(let calls):
-            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, next.unit.begin] {
+            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, next.unit.begin, settings] {
                 guard let sql else { continue }
                 entry.hidden += 1
                 sent = sent && execute(WorkUnit.Call(sql: sql), &steps)
@@ -192,7 +210,7 @@ final class Connection {
     /// Prepares the statement if necessary and executes it, without waiting in between.
     private func execute(_ call: WorkUnit.Call, _ steps: inout [ExpectedResults.Step]) -> Bool {
         var wireName: String?
-        if let name = call.statement {
+        if let name = call.statement, !isPooled {
             if let known = prepared[name], known.sql == call.sql, known.fits(call.parameters) {
                 wireName = known.wireName
             } else {
@@ -388,6 +406,7 @@ final class Connection {
             entry.results.removeFirst(min(entry.hidden, entry.results.count))
             return outbox.put(entry.unit, .success(entry.results))
         }
+        if error.kind == .connectionLost { error = Self.verdict(entry, error, statementsAnswered: true) }
         if error.isStalePlan, let name = error.statement, let stale = prepared.removeValue(forKey: name),
             error.sqlState != "26000"
         {
@@ -437,6 +456,12 @@ final class Connection {
         }
         let deadline = first.cancelDeadline ?? now + configuration.cancelTimeout
         withFirst { $0.cancelDeadline = deadline }
+        // A cancel request can crash PgBouncer 1.18 (its issue 822). So the statement ends by itself, or the connection is closed.
+        if isPooled {
+            cancelling = .settling(again: deadline)
+            answerDeadline = min(answerDeadline ?? deadline, deadline)
+            return
+        }
         for index in inFlight.indices { inFlight[index].exposedToCancel = true }
         if startCancel(handle.raw) {
             cancelling = .underWay(until: deadline)

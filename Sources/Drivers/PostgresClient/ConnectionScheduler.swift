@@ -14,6 +14,8 @@ package struct WaiterQueue<Waiter> {
     /// All callers wait equally long, so the first one of a client expires first.
     package var nextDeadline: MonotonicInstant? { queues.values.lazy.map { $0[0].deadline }.min() }
 
+    func count(except skipped: String?) -> Int { count - (skipped.flatMap { queues[$0]?.count } ?? 0) }
+
     /// - Returns: false if the queue is full.
     package mutating func append(_ waiter: Waiter, of client: String? = nil, deadline: MonotonicInstant) -> Bool {
         guard count < limit else { return false }
@@ -74,7 +76,8 @@ package struct ConnectionScheduler {
         case giveUp
     }
 
-    package let size: Int
+    /// How many connections are needed now.
+    package var size: Int
     private let backoff: PostgresBackoff
     private let retriesFirstLogin: Bool
     package private(set) var up = 0
@@ -121,5 +124,25 @@ package struct ConnectionScheduler {
     package mutating func lost() { up -= 1 }
 
     /// When the next attempt is due, if one is needed and delayed.
-    package var nextDeadline: MonotonicInstant? { up + attempts < size ? nextAttempt : nil }
+    package var nextDeadline: MonotonicInstant? { attempts == 0 && up < size ? nextAttempt : nil }
+}
+
+/// Adds up for how long something is true in the current period: that callers wait, or that a connection is busy.
+struct Stopwatch {
+    private let period: Duration
+    private var since: MonotonicInstant?
+    private var total = Duration.zero
+    private(set) var periodEnd: MonotonicInstant
+
+    init(period: Duration, _ now: MonotonicInstant) { (self.period, periodEnd) = (period, now + period) }
+
+    func time(_ now: MonotonicInstant) -> Duration {
+        total + .nanoseconds(now.nanoseconds - (since ?? now).nanoseconds)
+    }
+
+    mutating func set(_ isTrue: Bool, _ now: MonotonicInstant) { (total, since) = (time(now), isTrue ? now : nil) }
+
+    mutating func beginPeriod(_ now: MonotonicInstant) {
+        (total, since, periodEnd) = (.zero, since.map { _ in now }, now + period)
+    }
 }

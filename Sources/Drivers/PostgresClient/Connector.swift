@@ -56,6 +56,10 @@ enum ResultFields {
             let message = PQresultErrorMessage(result).map { trimmed(String(cString: $0)) } ?? "no message"
             return PostgresError(kind: .connectionLost, message: message)
         }
+        // PostgreSQL always names its function. This is a pooler that has lost the server, perhaps after the commit.
+        if state.hasPrefix("08"), text(result, cpostgres_diag_function) == nil {
+            return PostgresError(kind: .connectionLost, message: text(result, cpostgres_diag_message) ?? "")
+        }
         var error = PostgresError(
             kind: .server(sqlState: state), message: text(result, cpostgres_diag_message) ?? "",
             severity: text(result, cpostgres_diag_severity), detail: text(result, cpostgres_diag_detail),
@@ -201,7 +205,8 @@ final class ConnectAttempt: Sendable {
             let state = String(text[range])
             var message = text
             message.removeSubrange(range.lowerBound..<text.index(range.upperBound, offsetBy: 2))
-            return PostgresError(kind: .server(sqlState: state), message: message, severity: "FATAL")
+            let kind = state == "08P01" ? Self.poolerRefusals.first { message.contains($0.key) }?.value : nil
+            return PostgresError(kind: kind ?? .server(sqlState: state), message: message, severity: "FATAL")
         }
         if PQconnectionNeedsPassword(raw) == 1 {
             return PostgresError(
@@ -209,6 +214,12 @@ final class ConnectAttempt: Sendable {
         }
         return PostgresError(kind: .unavailable, message: text.isEmpty ? "no connection" : text)
     }
+
+    /// PgBouncer has one SQLSTATE for all errors. A retry cannot fix these.
+    private static let poolerRefusals: [String: PostgresError.Kind] = [
+        "authentication failed": .server(sqlState: "28P01"), "no such user": .server(sqlState: "28000"),
+        "no such database": .server(sqlState: "3D000"), "unsupported startup parameter": .invalidConfiguration,
+    ]
 
     static func stateRange(_ text: String) -> Range<String.Index>? {
         let bytes = Array(text.utf8)

@@ -8,7 +8,7 @@ final class Engine: Sendable {
     enum Message: Sendable {
         /// Start to connect.
         case start
-        case submit(WorkUnit, on: Lease?)
+        case submit(WorkUnit, Lane, on: Lease?)
         case release(Lease)
         case cancel(WorkUnit)
         case attempted(number: UInt64, ConnectAttempt.Outcome)
@@ -27,6 +27,8 @@ final class Engine: Sendable {
 
     struct Plan: Sendable {
         var size: Int
+        /// If true, the engine ends when it meets a pooler.
+        var needsSession = false
         /// If false, the engine ends when its connection is lost.
         var reconnects = true
         /// Statements to run on each new connection before it is used.
@@ -34,12 +36,6 @@ final class Engine: Sendable {
         /// Check the connection after it was silent for this long.
         var probeInterval: Duration?
         var hooks = Hooks()
-    }
-
-    struct Counts: Sendable {
-        var connected = 0
-        var busy = 0
-        var waiting = 0
     }
 
     let configuration: PostgresConfiguration
@@ -51,18 +47,18 @@ final class Engine: Sendable {
     /// The same reason, for messages that come too late. It is set before the inbox is closed; `end` is set after all callers
     /// have an answer.
     private let endReason = Mutex<PostgresError?>(nil)
-    let counts = Mutex(Counts())
+    /// The owner's lane.
+    let lane: Lane
     private let threadStarted = Mutex(false)
-    private let onAnswer: (@Sendable (Duration, PostgresError?) -> Void)?
 
     init(
         configuration: PostgresConfiguration, plan: Plan, logger: Logger,
         onAnswer: (@Sendable (Duration, PostgresError?) -> Void)? = nil
     ) {
-        self.configuration = configuration
+        self.configuration = plan.needsSession ? configuration.forSession : configuration
         self.plan = plan
         self.logger = logger
-        self.onAnswer = onAnswer
+        lane = Lane(configuration, size: plan.size, onAnswer: onAnswer)
     }
 
     func post(_ message: Message) {
@@ -82,24 +78,25 @@ final class Engine: Sendable {
 
     /// Runs a unit and waits for its answer. If the task is cancelled, the statement is cancelled on the server too.
     func run(
-        _ content: WorkUnit.Content, on lease: Lease? = nil, context: WorkUnit.Context = .alone, begin: String? = nil,
+        _ content: WorkUnit.Content, in lane: Lane, on lease: Lease? = nil, context: WorkUnit.Context = .alone,
+        begin: String? = nil,
         cancellable: Bool = true
     ) async -> WorkUnit.Answer {
         if cancellable, Task.isCancelled { return .failure(.cancelled) }
         let began = ContinuousClock.now
         let reply = OneShot<WorkUnit.Answer>()
         let unit = WorkUnit(content, context: context, begin: begin) { reply.set($0) }
-        post(.submit(unit, on: lease))
+        post(.submit(unit, lane, on: lease))
         if await reply.wait() == nil {
             if cancellable {
                 unit.markCancelled()
                 post(.cancel(unit))
             }
             // A request for a connection is answered at once. Wait for that: a granted connection must be returned.
-            if !configuration.waitsAfterCancellation, !unit.isLease { return .failure(.abandoned) }
+            if !lane.waitsAfterCancellation, !unit.isLease { return .failure(.abandoned) }
         }
         let answer = await reply.waitUncancelled()
-        if let onAnswer {
+        if let onAnswer = lane.onAnswer {
             var error: PostgresError?
             if case .failure(let failure) = answer { error = failure }
             onAnswer(.now - began, error)
@@ -115,7 +112,7 @@ final class Engine: Sendable {
     }
 
     private func refuse(_ message: Message) {
-        if case .submit(let unit, _) = message { unit.fail(endReason.withLock { $0 } ?? .poolClosed) }
+        if case .submit(let unit, _, _) = message { unit.fail(endReason.withLock { $0 } ?? .poolClosed) }
     }
 
     private func ensureThread() {

@@ -1,4 +1,5 @@
 import Logging
+import Synchronization
 import SystemThreads
 
 /// The IO thread. Each turn handles sockets, then messages, then deadlines, then gives new work to free connections.
@@ -23,7 +24,10 @@ final class EngineLoop {
     private var phase = Phase.waiting
     private let poller = Poller.required()
     private var scheduler: ConnectionScheduler
-    private var waiters: WaiterQueue<WorkUnit>
+    private var lanes: [(lane: Lane, waiters: WaiterQueue<WorkUnit>)]
+    /// For how long callers have waited although their pool could have more connections.
+    private var waitTime = Stopwatch(period: .seconds(1), .now)
+    private var growsAt: MonotonicInstant?
     private let outbox = Outbox()
     private var connections: [UInt64: Connection] = [:]
     private var attempts: [UInt64: ConnectAttempt] = [:]
@@ -31,7 +35,7 @@ final class EngineLoop {
     private var attemptsUntil = MonotonicInstant.now
     private var free: [UInt64] = []
     /// New connections whose initial statements are still running, with the answer to these statements.
-    private var initializing: [UInt64: OneShot<WorkUnit.Answer>] = [:]
+    private var initializing: [UInt64: (isGreeting: Bool, answer: OneShot<WorkUnit.Answer>)] = [:]
     private var leases: [ObjectIdentifier: Connection] = [:]
     /// Why the connection of a session was lost. Kept until the session ends.
     private var lostLeases: [ObjectIdentifier: PostgresError] = [:]
@@ -45,8 +49,8 @@ final class EngineLoop {
         configuration = engine.configuration
         logger = engine.logger
         scheduler = ConnectionScheduler(
-            size: engine.plan.size, backoff: configuration.backoff, retriesFirstLogin: configuration.retriesFirstLogin)
-        waiters = WaiterQueue(limit: engine.configuration.maxWaiters)
+            size: 1, backoff: configuration.backoff, retriesFirstLogin: configuration.retriesFirstLogin)
+        lanes = [(engine.lane, WaiterQueue(limit: configuration.maxWaiters))]
         poller.watch(engine.inbox.wakeup.descriptor, for: .read, token: Self.inboxToken)
     }
 
@@ -83,23 +87,30 @@ final class EngineLoop {
 
     /// Updates the status before it delivers answers, so that a caller with an answer sees the new status.
     private func publish() {
-        let connected = connections.count - initializing.count
-        let counts = Engine.Counts(connected: connected, busy: connected - free.count, waiting: waiters.count)
-        engine.counts.withLock { $0 = counts }
+        for (lane, waiters) in lanes {
+            let busy = busyCount(lane)
+            let connected = busy + (lane === engine.lane ? free.count : 0)
+            lane.status.withLock { $0 = PostgresPool.Status(connected: connected, busy: busy, waiting: waiters.count) }
+        }
+        lanes.removeAll { $0.waiters.count == 0 && $0.lane.isClosed.load(ordering: .relaxed) }
         outbox.deliver()
     }
 
     private var nextDeadline: MonotonicInstant? {
-        var deadline = waiters.nextDeadline
+        var deadline: MonotonicInstant?
         func consider(_ other: MonotonicInstant?) { if let other { deadline = min(deadline ?? other, other) } }
+        for entry in lanes { consider(entry.waiters.nextDeadline) }
         for connection in connections.values {
             consider(connection.nextDeadline)
+            if connections.count > 1 || !configuration.keepsConnection { consider(connection.busyTime.periodEnd) }
             if let interval = engine.plan.probeInterval, connection.nextDeadline == nil {
                 consider(connection.lastAnswer + interval)
             }
         }
         switch phase {
-        case .running: consider(scheduler.nextDeadline)
+        case .running:
+            consider(scheduler.nextDeadline)
+            consider(growsAt)
         case .closing(let until, _): consider(connections.isEmpty ? attemptsUntil : until)
         case .waiting, .ended: break
         }
@@ -111,8 +122,8 @@ final class EngineLoop {
     private func handle(_ message: Engine.Message) {
         switch message {
         case .start: if case .waiting = phase { phase = .running }
-        case .submit(let unit, nil): enqueue(unit)
-        case .submit(let unit, on: let lease?): submit(unit, lease)
+        case .submit(let unit, let lane, nil): enqueue(unit, lane)
+        case .submit(let unit, _, on: let lease?): submit(unit, lease)
         case .release(let lease): release(lease)
         case .cancel(let unit): cancel(unit)
         case .attempted(let number, let outcome): attempted(number, outcome)
@@ -127,15 +138,19 @@ final class EngineLoop {
         }
     }
 
-    private func enqueue(_ unit: WorkUnit) {
+    private func enqueue(_ unit: WorkUnit, _ lane: Lane) {
         switch phase {
         case .closing(_, let error): return outbox.put(unit, .failure(error ?? .poolClosed))
         case .ended: return outbox.put(unit, .failure(.poolClosed))
         case .waiting, .running: break
         }
-        if !waiters.append(unit, of: unit.client, deadline: now + configuration.acquireTimeout) {
+        if lane.isClosed.load(ordering: .relaxed) { return outbox.put(unit, .failure(.poolClosed)) }
+        let index = lanes.firstIndex { $0.lane === lane } ?? lanes.count
+        if index == lanes.count { lanes.append((lane, WaiterQueue(limit: configuration.maxWaiters))) }
+        if !lanes[index].waiters.append(unit, of: unit.client, deadline: now + lane.acquireTimeout) {
             let error = PostgresError(
-                kind: .acquireTimeout, message: "\(waiters.limit) callers are already waiting for a connection",
+                kind: .acquireTimeout,
+                message: "\(configuration.maxWaiters) callers are already waiting for a connection",
                 hint: "use fewer concurrent callers or a larger pool")
             outbox.put(unit, .failure(error))
         }
@@ -158,12 +173,13 @@ final class EngineLoop {
         lostLeases[id] = nil
         guard let connection = leases.removeValue(forKey: id) else { return }
         connection.lease = nil
-        connection.isReleasing = true
         dirty.insert(connection.token)
     }
 
     private func cancel(_ unit: WorkUnit) {
-        if waiters.remove(where: { $0 === unit }) != nil { return outbox.put(unit, .failure(.cancelled)) }
+        for index in lanes.indices where lanes[index].waiters.remove(where: { $0 === unit }) != nil {
+            return outbox.put(unit, .failure(.cancelled))
+        }
         for connection in connections.values where connection.cancel(unit, now) {
             dirty.insert(connection.token)
             return
@@ -172,8 +188,16 @@ final class EngineLoop {
 
     // MARK: Connections
 
+    /// Periodic statements of an idle process often meet. So only a longer wait counts as load.
     private func connectAsNeeded() {
         guard case .running = phase else { return }
+        let wanted = scheduler.up == 0 ? 0 : lanes.indices.reduce(0) { $0 + demand($1).count }
+        if waitTime.periodEnd <= now { waitTime.beginPeriod(now) }
+        let left = configuration.growsAfter - waitTime.time(now)
+        waitTime.set(wanted > 0, now)
+        growsAt = wanted > 0 && left > .zero ? now + left : nil
+        let needsOne = configuration.keepsConnection || lanes.contains { $0.waiters.count > 0 }
+        scheduler.size = max(needsOne ? 1 : 0, scheduler.up + (left > .zero ? 0 : wanted))
         for _ in 0..<scheduler.attemptsToStart(now) {
             let number = nextToken
             nextToken += 1
@@ -198,18 +222,27 @@ final class EngineLoop {
             }
             connections[number] = connection
             poller.watch(connection.socket, for: .read, token: number)
-            initialize(connection)
+            connection.greet(now, then: expectAnswer(of: connection, isGreeting: true))
         }
     }
 
-    private func initialize(_ connection: Connection) {
+    /// The unit is answered on this thread while the connection is working. The loop checks the answer afterwards.
+    private func expectAnswer(of connection: Connection, isGreeting: Bool) -> @Sendable (WorkUnit.Answer) -> Void {
+        let answer = OneShot<WorkUnit.Answer>()
+        initializing[connection.token] = (isGreeting, answer)
+        dirty.insert(connection.token)
+        return { answer.set($0) }
+    }
+
+    private func initialize(_ connection: Connection, isPooled: Bool) throws(PostgresError) {
+        if isPooled {
+            if engine.plan.needsSession { throw .pooled }
+            connection.markPooled()
+        }
         guard !engine.plan.initialStatements.isEmpty else { return connected(connection) }
         let calls = engine.plan.initialStatements.map { WorkUnit.Call(sql: $0) }
-        // The unit is answered on this thread while the connection is working. The loop checks the answer afterwards.
-        let answer = OneShot<WorkUnit.Answer>()
-        initializing[connection.token] = answer
-        connection.submit(WorkUnit(.calls(calls), context: .housekeeping) { answer.set($0) }, now)
-        dirty.insert(connection.token)
+        let complete = expectAnswer(of: connection, isGreeting: false)
+        connection.submit(WorkUnit(.calls(calls), context: .housekeeping, complete: complete), now)
     }
 
     private func connected(_ connection: Connection) {
@@ -223,6 +256,7 @@ final class EngineLoop {
 
     private func attemptFailed(_ error: PostgresError) {
         guard case .running = phase else { return }
+        if error == .pooled { return beginClosing(because: error) }
         lastRefusal = error
         switch scheduler.failed(error, now, random: { Double.random(in: 0...1) }) {
         case .giveUp:
@@ -244,11 +278,16 @@ final class EngineLoop {
                 retire(connection, failure)
                 continue
             }
-            if let answer = initializing[token]?.value {
+            if let step = initializing[token], let answer = step.answer.value {
                 initializing[token] = nil
-                switch answer {
-                case .success: connected(connection)
-                case .failure(let error):
+                do throws(PostgresError) {
+                    let rows = try answer.get()
+                    if step.isGreeting {
+                        try initialize(connection, isPooled: rows[0].isEmpty)
+                    } else {
+                        connected(connection)
+                    }
+                } catch {
                     drop(connection, error)
                     attemptFailed(error)
                     continue
@@ -263,7 +302,8 @@ final class EngineLoop {
             guard connection.lease == nil, connection.isIdle, initializing[token] == nil, !free.contains(token) else {
                 continue
             }
-            connection.isReleasing = false
+            connection.lane = nil
+            connection.busyTime.set(false, now)
             if connection.isClean {
                 free.append(token)
             } else {
@@ -278,7 +318,11 @@ final class EngineLoop {
     private func retire(_ connection: Connection, _ reason: PostgresError) {
         let wasInitializing = initializing.removeValue(forKey: connection.token) != nil
         drop(connection, reason)
-        if wasInitializing { return attemptFailed(reason) }
+        if wasInitializing {
+            let message =
+                "the first statement after the login failed: \(reason.message). Behind a pooler, check its pool size"
+            return attemptFailed(PostgresError(kind: .unavailable, message: message))
+        }
         scheduler.lost()
         if case .running = phase {
             logger.warning("a connection was lost: \(reason)", metadata: ["pid": "\(connection.backendProcessID)"])
@@ -302,15 +346,18 @@ final class EngineLoop {
 
     // MARK: Assigning work
 
+    /// The oldest free connection gets the work, so that the others become unused when the load falls.
     private func dispatch() {
-        while let token = free.last, let connection = connections[token],
-            let unit = waiters.popFirst(except: clientWithAllOthers)
-        {
+        while let token = free.min(), let connection = connections[token], let index = nextLane {
+            let skipped = demand(index).skipped
+            guard let unit = lanes[index].waiters.popFirst(except: skipped) else { return }
             if unit.isCancelled {
                 outbox.put(unit, .failure(.cancelled))
                 continue
             }
-            free.removeLast()
+            free.removeAll { $0 == token }
+            connection.lane = lanes[index].lane
+            connection.busyTime.set(true, now)
             connection.client = unit.client
             if case .lease(let lease) = unit.content {
                 lease.granted(backendProcessID: connection.backendProcessID)
@@ -324,18 +371,37 @@ final class EngineLoop {
         }
     }
 
-    /// The client that has all connections but the last free one.
-    private var clientWithAllOthers: String? {
-        guard free.count == 1, connections.count > 2 else { return nil }
-        let others = connections.values.lazy.filter { [free] in $0.token != free[0] }
-        guard let client = others.first?.client else { return nil }
-        return others.allSatisfy { $0.client == client } ? client : nil
+    private func busyCount(_ lane: Lane) -> Int { connections.values.count { $0.lane === lane } }
+
+    /// Of the lanes that want a connection, the one that has the fewest.
+    private var nextLane: Int? {
+        lanes.indices.lazy.filter { self.demand($0).count > 0 }.min {
+            busyCount(lanes[$0].lane) < busyCount(lanes[$1].lane)
+        }
+    }
+
+    /// How many more connections a lane can use now. A client that has all but its last one is skipped.
+    private func demand(_ index: Int) -> (count: Int, skipped: String?) {
+        let lane = lanes[index].lane
+        if lanes[index].waiters.count == 0 { return (0, nil) }
+        let room = lane.size - busyCount(lane)
+        var skipped: String?
+        if room == 1, lane.size > 2 {
+            let busy = connections.values.lazy.filter { $0.lane === lane }
+            if let client = busy.first?.client, busy.allSatisfy({ $0.client == client }) { skipped = client }
+        }
+        return (min(room, lanes[index].waiters.count(except: skipped)), skipped)
     }
 
     // MARK: Deadlines
 
     private func expire() {
-        while let unit = waiters.popExpired(now) { outbox.put(unit, .failure(waitedTooLong())) }
+        for index in lanes.indices {
+            while let unit = lanes[index].waiters.popExpired(now) {
+                outbox.put(unit, .failure(waitedTooLong(lanes[index].lane.acquireTimeout)))
+            }
+        }
+        closeUnused()
         for connection in connections.values {
             if connection.expire(now) { dirty.insert(connection.token) }
             if let interval = engine.plan.probeInterval, connection.nextDeadline == nil, connection.failure == nil,
@@ -347,17 +413,31 @@ final class EngineLoop {
         }
     }
 
-    private func waitedTooLong() -> PostgresError {
-        if connections.isEmpty {
+    /// Closes spare connections that were busy for less than a twentieth of their last period.
+    private func closeUnused() {
+        for connection in connections.values where connection.busyTime.periodEnd <= now {
+            let busy = connection.busyTime.time(now)
+            connection.busyTime.beginPeriod(now)
+            let isSpare = scheduler.up > 1 && connection.token != connections.keys.min()
+            let isUnused =
+                isSpare ? busy < configuration.shrinksAfter / 20 : busy == .zero && !configuration.keepsConnection
+            guard isUnused, free.contains(connection.token) else { continue }
+            drop(connection, .poolClosed)
+            scheduler.lost()
+        }
+    }
+
+    private func waitedTooLong(_ limit: Duration) -> PostgresError {
+        if scheduler.up == 0 {
             let reason = lastRefusal.map { ": \($0.message)" } ?? ""
             var error = PostgresError(
-                kind: .unavailable, message: "cannot connect within \(configuration.acquireTimeout)\(reason)")
+                kind: .unavailable, message: "cannot connect within \(limit)\(reason)")
             if case .waiting = phase { error.hint = "call run() to start connecting" }
             return error
         }
         return PostgresError(
             kind: .acquireTimeout,
-            message: "all \(connections.count) connections were in use for \(configuration.acquireTimeout)",
+            message: "all \(scheduler.up) connections were in use for \(limit)",
             hint: "use shorter transactions or a larger pool, if the database itself is not slow")
     }
 
@@ -373,16 +453,18 @@ final class EngineLoop {
         // aborted.
         attemptsUntil = now + configuration.closeTimeout
         for attempt in attempts.values { attempt.abort() }
-        for unit in waiters.removeAll() { outbox.put(unit, .failure(error ?? .poolClosed)) }
+        for index in lanes.indices {
+            for unit in lanes[index].waiters.removeAll() { outbox.put(unit, .failure(error ?? .poolClosed)) }
+        }
     }
 
     private func finishClosing() {
         guard case .closing(let until, let error) = phase else { return }
-        for token in free {
+        for token in free + initializing.keys {
             guard let connection = connections[token] else { continue }
             drop(connection, .poolClosed)
         }
-        free = []
+        (free, initializing) = ([], [:])
         if now >= until { for connection in connections.values { drop(connection, .poolClosed) } }
         guard connections.isEmpty, attempts.isEmpty || now >= attemptsUntil else { return }
         phase = .ended

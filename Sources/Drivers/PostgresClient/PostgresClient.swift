@@ -24,6 +24,9 @@ import CPostgres
 /// | ``PostgresListener`` | notifications; it reconnects automatically |
 /// | ``PostgresDedicated`` | one connection that must not be replaced silently, for session advisory locks |
 ///
+/// Each connection finds out whether it leads to a pooler, such as PgBouncer. Then a pool keeps nothing on the server between two
+/// transactions, and the other two types refuse the connection.
+///
 /// ``PostgresError/Kind`` says what a lost connection means. If the server does not answer at all (stopped, or cut off from the
 /// network), the connection is closed. That happens when a unit has had no answer for the statement timeout plus
 /// ``PostgresConfiguration/answerMargin``.

@@ -27,8 +27,14 @@ package struct PostgresBackoff: Sendable, Hashable {
 package struct PostgresConfiguration: Sendable {
     /// Shown in `pg_stat_activity`.
     package var applicationName: String
-    /// Number of connections in a pool.
+    /// The most connections of a pool.
     package var poolSize = 4
+    /// A pool opens more connections when callers have waited this long within one second.
+    package var growsAfter: Duration = .milliseconds(100)
+    /// A pool closes a connection that was hardly used for this long, but not its last one.
+    package var shrinksAfter: Duration = .seconds(5)
+    /// If false, a pool connects only for a caller, and also closes its last connection if that was not used at all.
+    package var keepsConnection = true
     /// For one host: DNS lookup, TCP, TLS and authentication.
     package var connectTimeout: Duration = .seconds(5)
     /// `statement_timeout` on the server. Zero means none, and then the client has no deadline either.
@@ -53,7 +59,7 @@ package struct PostgresConfiguration: Sendable {
     /// Whether `target_session_attrs=read-write` also accepts a primary whose sessions are read-only, if no host has others. It
     /// lets a role that can only read use the same URL as the rest of the fleet.
     package var acceptsReadOnlyPrimary = false
-    /// More settings for each session, such as `plan_cache_mode`. Names and values as in postgresql.conf, without spaces.
+    /// More settings for each session, such as `plan_cache_mode`. Names and values as in postgresql.conf.
     package var sessionSettings: [String: String] = [:]
     /// Maximum number of callers that wait for a connection. More are refused with ``PostgresError/Kind/acquireTimeout``.
     package var maxWaiters = 10_000
@@ -67,7 +73,23 @@ package struct PostgresConfiguration: Sendable {
     package var maxBufferedNotifications = 1024
 
     /// The libpq keywords for each host.
-    let hosts: [[String: String]]
+    private(set) var hosts: [[String: String]]
+    private var direct: (hosts: [[String: String]], connectTimeout: Duration)?
+
+    package var hasDirectURL: Bool { direct != nil }
+
+    /// Sets an address without a pooler, for listeners and dedicated connections.
+    package mutating func setDirectURL(_ url: String, password: String? = nil) throws(PostgresError) {
+        let other = try PostgresConfiguration(url: url, password: password)
+        direct = (other.hosts, other.connectTimeout)
+    }
+
+    /// The same with the direct URL, if there is one.
+    var forSession: PostgresConfiguration {
+        var copy = self
+        if let direct { (copy.hosts, copy.connectTimeout) = direct }
+        return copy
+    }
 
     /// - Parameter password: replaces the password in the URL. It is used as it is, without percent-decoding.
     /// - Throws: ``PostgresError/Kind/invalidConfiguration``. The message does not contain the password.
@@ -175,11 +197,6 @@ package struct PostgresConfiguration: Sendable {
         var keywords = host
         keywords["application_name"] = applicationName
         keywords["client_encoding"] = "UTF8"
-        var options = keywords["options"].map { $0 + " " } ?? ""
-        options += "-c statement_timeout=\(statementTimeout.wholeMilliseconds) "
-        options += "-c lock_timeout=\(lockTimeout.wholeMilliseconds)"
-        for (name, value) in sessionSettings.sorted(by: { $0.key < $1.key }) { options += " -c \(name)=\(value)" }
-        keywords["options"] = options
         // Detects within ten seconds that the server is unreachable, unless the URL has other values. A server that is only slow
         // or paused still answers TCP probes, so its connections stay.
         for (keyword, value) in [
@@ -189,6 +206,15 @@ package struct PostgresConfiguration: Sendable {
             keywords[keyword] = value
         }
         return keywords
+    }
+
+    /// Calls that apply the time limits and ``sessionSettings``, for a SELECT. PgBouncer refuses them in the login.
+    ///
+    /// - Parameter isLocal: whether they end with the transaction.
+    func settingCalls(isLocal: Bool) -> String {
+        let limits = ["statement_timeout": statementTimeout, "lock_timeout": lockTimeout]
+        return limits.mapValues { "\($0.wholeMilliseconds)" }.merging(sessionSettings) { $1 }.sorted { $0.key < $1.key }
+            .map { "set_config($$\($0)$$, $$\($1)$$, \(isLocal))" }.joined(separator: ", ")
     }
 
     /// How long a unit waits for any answer; nil for no limit.

@@ -6,25 +6,47 @@ import Synchronization
 ///
 /// It does not reconnect automatically, because losing the connection means losing the lock. After that you can call
 /// ``connect()`` again.
+///
+/// It uses the direct URL if there is one, and never goes through a pooler.
 package final class PostgresDedicated: Sendable {
     private let configuration: PostgresConfiguration
     private let logger: Logger
     private let current = Mutex<Engine?>(nil)
+    /// The notifications of all its sessions, for one reader: see ``listen(to:on:)``. Only a cancellation ends the sequence.
+    package let notifications: PostgresNotifications
 
     package init(configuration: PostgresConfiguration, logger: Logger) {
         self.configuration = configuration
         self.logger = logger
+        notifications = PostgresNotifications(buffer: NotificationBuffer(limit: configuration.maxBufferedNotifications))
     }
 
     deinit { current.withLock { $0 }?.closeWithoutWaiting() }
 
+    package var hasDirectURL: Bool { configuration.hasDirectURL }
+
+    /// Runs one statement on a new connection to the URL of the pools. Unlike a pool, it fails at once if it cannot connect.
+    @discardableResult
+    package static func probe(
+        _ configuration: PostgresConfiguration, with statement: PostgresStatement = .init(name: "probe", sql: "select"),
+        logger: Logger
+    ) async throws(PostgresError) -> PostgresRows {
+        let engine = Engine(configuration: configuration, plan: Engine.Plan(size: 1, reconnects: false), logger: logger)
+        engine.post(.start)
+        let answer = await engine.run(.calls([.init(sql: statement.sql)]), in: engine.lane)
+        await engine.close()
+        return try answer.get()[0]
+    }
+
     /// Connects once.
     ///
     /// - Returns: a session that lasts until the connection is lost or closed.
-    /// - Throws: why it cannot connect; ``PostgresError/Kind/invalidConfiguration`` if it is already connected.
+    /// - Throws: why it cannot connect, such as ``PostgresError/pooled``;
+    ///   ``PostgresError/Kind/invalidConfiguration`` if it is already connected.
     package func connect() async throws(PostgresError) -> PostgresSession {
-        var plan = Engine.Plan(size: 1)
-        plan.reconnects = false
+        var plan = Engine.Plan(size: 1, needsSession: true, reconnects: false)
+        plan.hooks.onNotification = { [notifications] in notifications.buffer.append(.message(channel: $0, payload: $1))
+        }
         plan.probeInterval = configuration.probeInterval
         let engine = Engine(configuration: configuration, plan: plan, logger: logger)
         let isFirst = current.withLock { current in
@@ -37,11 +59,17 @@ package final class PostgresDedicated: Sendable {
         }
         engine.post(.start)
         let lease = Lease()
-        if case .failure(let error) = await engine.run(.lease(lease)) {
+        if case .failure(let error) = await engine.run(.lease(lease), in: engine.lane) {
             await engine.close()
             throw error
         }
-        return PostgresSession(engine: engine, lease: lease)
+        return PostgresSession(engine: engine, lane: engine.lane, lease: lease)
+    }
+
+    /// Listens until the session ends, and reports ``PostgresNotification/reconnected``.
+    package func listen(to channels: [String], on session: PostgresSession) async throws(PostgresError) {
+        try await session.script(channels.map { "LISTEN \(quotedIdentifier($0));" }.joined())
+        notifications.buffer.append(.reconnected)
     }
 
     /// Waits until the connection is closed.

@@ -99,6 +99,9 @@ package struct PostgresError: Error, Sendable, Hashable, CustomStringConvertible
 
     /// SQLSTATE of a write in a read-only transaction.
     static let readOnly = "25006"
+    /// A listener or a dedicated connection cannot have a session of its own.
+    package static let pooled = PostgresError(
+        kind: .invalidConfiguration, message: "the URL leads to a connection pooler, not directly to PostgreSQL")
     static let poolClosed = PostgresError(kind: .closed, message: "the connection or pool is closed")
     static let cancelled = PostgresError(kind: .cancelled, message: "the task was cancelled")
     static let abandoned = PostgresError(

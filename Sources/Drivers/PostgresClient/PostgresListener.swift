@@ -24,7 +24,7 @@ package final class PostgresListener: Sendable {
     package init(configuration: PostgresConfiguration, channels: [String], logger: Logger) {
         let buffer = NotificationBuffer(limit: configuration.maxBufferedNotifications)
         notifications = PostgresNotifications(buffer: buffer)
-        var plan = Engine.Plan(size: 1)
+        var plan = Engine.Plan(size: 1, needsSession: true)
         plan.initialStatements = channels.map { "LISTEN \(quotedIdentifier($0))" }
         plan.probeInterval = configuration.probeInterval
         plan.hooks.onUp = { buffer.append(.reconnected) }
@@ -38,7 +38,8 @@ package final class PostgresListener: Sendable {
 
     /// Connects, listens, and reconnects whenever the connection is lost, until ``close()`` is called or the task is cancelled.
     ///
-    /// A refused login is logged and retried, even the first one: a process can work without notifications.
+    /// A refused login is logged and retried, even the first one: a process can work without notifications. Behind a
+    /// pooler there are none, so it returns at once.
     ///
     /// - Throws: if its thread cannot be started.
     package func run() async throws(PostgresError) {
@@ -49,7 +50,7 @@ package final class PostgresListener: Sendable {
             engine.closeWithoutWaiting()
         }
         notifications.buffer.finish()
-        if let end { throw end }
+        if let end, end != .pooled { throw end }
     }
 
     package func close() async {

@@ -1,6 +1,7 @@
 import Logging
+import Synchronization
 
-/// A connection pool for many tasks.
+/// A connection pool for many tasks. It keeps one connection, and opens more under load.
 ///
 ///     let pool = PostgresPool(configuration: try .init(url: url), logger: logger)
 ///     async let serving: Void = pool.run()
@@ -14,26 +15,32 @@ package final class PostgresPool: Sendable {
     @TaskLocal package static var client: String?
 
     private let engine: Engine
+    private let lane: Lane
+    private var isOwner: Bool { lane === engine.lane }
 
-    /// - Parameter onAnswer: called for each answer with its duration (including the wait for a connection) and its error, if
-    ///   any. It must return at once.
+    /// - Parameters:
+    ///   - owner: a running pool whose idle connections this one uses, with their address and their settings on the server.
+    ///     Each pool can use its own size, however busy the other is. This one needs no ``run()``.
+    ///   - onAnswer: called for each answer with its duration (including the wait for a connection) and its error, if any. It
+    ///     must return at once.
     package init(
-        configuration: PostgresConfiguration, logger: Logger,
+        configuration: PostgresConfiguration, logger: Logger, sharing owner: PostgresPool? = nil,
         onAnswer: (@Sendable (Duration, PostgresError?) -> Void)? = nil
     ) {
         precondition(configuration.poolSize > 0, "poolSize must be at least 1")
-        engine = Engine(
-            configuration: configuration, plan: Engine.Plan(size: configuration.poolSize), logger: logger,
-            onAnswer: onAnswer)
+        let plan = Engine.Plan(size: configuration.poolSize)
+        engine = owner?.engine ?? Engine(configuration: configuration, plan: plan, logger: logger, onAnswer: onAnswer)
+        lane = owner == nil ? engine.lane : Lane(configuration, size: plan.size, onAnswer: onAnswer)
     }
 
-    deinit { engine.closeWithoutWaiting() }
+    deinit { if isOwner { engine.closeWithoutWaiting() } }
 
     /// Connects, and reconnects whenever a connection is lost, until ``close()`` is called or the task is cancelled.
     ///
     /// - Throws: errors that a retry cannot fix (wrong password, missing database), and only if no connection has ever succeeded.
     ///   If the server is unreachable, or with ``PostgresConfiguration/retriesFirstLogin``, it keeps trying.
     package func run() async throws(PostgresError) {
+        guard isOwner else { return }
         engine.post(.start)
         let end = await withTaskCancellationHandler {
             await engine.end.waitUncancelled()
@@ -45,7 +52,9 @@ package final class PostgresPool: Sendable {
 
     /// Waits for running statements, at most ``PostgresConfiguration/closeTimeout``, and disconnects. Waiting callers get an
     /// error.
-    package func close() async { await engine.close() }
+    package func close() async {
+        if isOwner { await engine.close() } else { lane.isClosed.store(true, ordering: .relaxed) }
+    }
 
     /// For health checks and metrics. Updated by the IO thread.
     package struct Status: Sendable, Hashable {
@@ -55,10 +64,7 @@ package final class PostgresPool: Sendable {
         package var waiting: Int
     }
 
-    package var status: Status {
-        let counts = engine.counts.withLock { $0 }
-        return Status(connected: counts.connected, busy: counts.busy, waiting: counts.waiting)
-    }
+    package var status: Status { lane.status.withLock { $0 } }
 
     /// Runs one statement in its own transaction.
     ///
@@ -78,7 +84,7 @@ package final class PostgresPool: Sendable {
         var deadlocks = 0
         while true {
             do throws(PostgresError) {
-                return try await engine.run(.calls(calls)).get()
+                return try await engine.run(.calls(calls), in: lane).get()
             } catch {
                 deadlocks += 1
                 guard error.sqlState == "40P01", deadlocks <= Self.deadlocksMax else { throw error }
@@ -99,16 +105,18 @@ package final class PostgresPool: Sendable {
 
     /// Runs any number of statements without parameters, for example a migration. They are one implicit transaction, unless the
     /// script contains its own BEGIN and COMMIT. ``PostgresConfiguration/statementTimeout`` applies to each statement.
-    package func script(_ sql: String) async throws(PostgresError) { _ = try await engine.run(.script(sql)).get() }
+    package func script(_ sql: String) async throws(PostgresError) {
+        _ = try await engine.run(.script(sql), in: lane).get()
+    }
 
-    /// Reserves one connection for `body`. Changes to the session (`set`, temporary tables, advisory locks) stay on the
-    /// connection. If a transaction is still open at the end, the connection is closed.
+    /// Reserves one connection for `body`. Behind a pooler that is not one session, so use ``PostgresDedicated`` for
+    /// session state. If a transaction is still open at the end, the connection is closed.
     package func withConnection<R: Sendable>(
         actor: isolated (any Actor)? = #isolation, _ body: (PostgresSession) async throws -> R
     ) async throws -> R {
         let lease = try await acquire()
         defer { engine.post(.release(lease)) }
-        return try await body(PostgresSession(engine: engine, lease: lease))
+        return try await body(PostgresSession(engine: engine, lane: lane, lease: lease))
     }
 
     /// Runs `body` in a transaction. Commits if it returns and rolls back if it throws.
@@ -121,13 +129,13 @@ package final class PostgresPool: Sendable {
     ) async throws -> R {
         let lease = try await acquire()
         defer { engine.post(.release(lease)) }
-        let session = PostgresSession(engine: engine, lease: lease, transaction: isolation)
+        let session = PostgresSession(engine: engine, lane: lane, lease: lease, transaction: isolation)
         return try await session.commitAfter(body)
     }
 
     private func acquire() async throws(PostgresError) -> Lease {
         let lease = Lease()
-        let granted = await engine.run(.lease(lease))
+        let granted = await engine.run(.lease(lease), in: lane)
         if case .failure(let error) = granted { throw error }
         return lease
     }

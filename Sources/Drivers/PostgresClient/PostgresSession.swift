@@ -3,13 +3,15 @@ import Synchronization
 /// One connection, valid inside a scope. Several tasks can use it at once. Their units are pipelined in the order of arrival.
 package final class PostgresSession: Sendable {
     private let engine: Engine
+    private let lane: Lane
     private let lease: Lease
     private let transaction: PostgresIsolation?
     /// Whether BEGIN was sent. It is sent with the first statement.
     private let beginSent = Mutex(false)
 
-    init(engine: Engine, lease: Lease, transaction: PostgresIsolation? = nil) {
+    init(engine: Engine, lane: Lane, lease: Lease, transaction: PostgresIsolation? = nil) {
         self.engine = engine
+        self.lane = lane
         self.lease = lease
         self.transaction = transaction
     }
@@ -38,15 +40,19 @@ package final class PostgresSession: Sendable {
     package func script(_ sql: String) async throws(PostgresError) {
         // A script uses another protocol and cannot contain the BEGIN.
         if let isolation = transaction, takeBegin() {
-            _ = try await engine.run(.calls([]), on: lease, context: .inTransaction, begin: Self.begin(isolation)).get()
+            _ = try await engine.run(
+                .calls([]), in: lane, on: lease, context: .inTransaction, begin: Self.begin(isolation)
+            ).get()
         }
-        _ = try await engine.run(.script(sql), on: lease, context: transaction == nil ? .alone : .inTransaction).get()
+        _ = try await engine.run(
+            .script(sql), in: lane, on: lease, context: transaction == nil ? .alone : .inTransaction
+        ).get()
     }
 
     private func run(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
-        guard let isolation = transaction else { return try await engine.run(.calls(calls), on: lease).get() }
+        guard let isolation = transaction else { return try await engine.run(.calls(calls), in: lane, on: lease).get() }
         let begin = takeBegin() ? Self.begin(isolation) : nil
-        return try await engine.run(.calls(calls), on: lease, context: .inTransaction, begin: begin).get()
+        return try await engine.run(.calls(calls), in: lane, on: lease, context: .inTransaction, begin: begin).get()
     }
 
     private static func begin(_ isolation: PostgresIsolation) -> String {
@@ -85,6 +91,6 @@ package final class PostgresSession: Sendable {
 
     /// Sent even if the task is cancelled, and never cancelled on the server.
     private func end(with sql: String, context: WorkUnit.Context) async -> WorkUnit.Answer {
-        await engine.run(.calls([.init(sql: sql)]), on: lease, context: context, cancellable: false)
+        await engine.run(.calls([.init(sql: sql)]), in: lane, on: lease, context: context, cancellable: false)
     }
 }

@@ -67,6 +67,18 @@ final class WorkUnit: Sendable {
         return begin != nil || context == .commit
     }
 
+    /// False for maintenance commands, which the server refuses after another statement of a transaction.
+    var fitsTransaction: Bool {
+        let sql: String
+        switch content {
+        case .script(let script): sql = script
+        case .calls(let calls) where calls.count == 1: sql = calls[0].sql
+        case .calls, .lease: return true
+        }
+        let start = sql.prefix(7).lowercased()
+        return start != "vacuum " && start != "reindex"
+    }
+
     var isLease: Bool { if case .lease = content { true } else { false } }
 
     func fail(_ error: PostgresError) { complete(.failure(error)) }
@@ -79,6 +91,24 @@ final class Lease: Sendable {
     /// The server process of the connection. Set when the lease is granted.
     var backendProcessID: Int32 { process.load(ordering: .relaxed) }
     func granted(backendProcessID: Int32) { process.store(backendProcessID, ordering: .relaxed) }
+}
+
+/// One pool's part of an engine. Pools on the same engine share idle connections, but each has its own limits and waiters.
+final class Lane: Sendable {
+    let size: Int
+    let acquireTimeout: Duration
+    let waitsAfterCancellation: Bool
+    let onAnswer: (@Sendable (Duration, PostgresError?) -> Void)?
+    let status = Mutex(PostgresPool.Status(connected: 0, busy: 0, waiting: 0))
+    let isClosed = Atomic(false)
+
+    init(
+        _ configuration: PostgresConfiguration, size: Int,
+        onAnswer: (@Sendable (Duration, PostgresError?) -> Void)? = nil
+    ) {
+        (self.size, self.onAnswer) = (size, onAnswer)
+        (acquireTimeout, waitsAfterCancellation) = (configuration.acquireTimeout, configuration.waitsAfterCancellation)
+    }
 }
 
 /// Collects answers until the loop has updated its state. Then it delivers them.

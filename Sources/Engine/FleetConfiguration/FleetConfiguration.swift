@@ -20,6 +20,7 @@ public struct FleetConfiguration: SettingGroup {
     package var amqpPasswordFile: String?
     package var managementURL: String?
     package var databaseURL: String?
+    package var databaseDirectURL: String?
     package var databasePasswordFile: String?
     package var databasePoolSize = 4
     /// If nil, host name and process id.
@@ -147,11 +148,15 @@ public struct FleetConfiguration: SettingGroup {
             "database.url", \.databaseURL, example: "postgres://user@localhost:5432/gaia",
             "The database's address. Do not write the password here: use GAIA_DATABASE_URL or database.password_file."),
         .text(
+            "database.direct_url", \.databaseDirectURL, example: "postgres://user@localhost:5432/gaia",
+            "If database.url is a pooler: the same database without it, for one connection of each process (docs/scaling.md)."
+        ),
+        .text(
             "database.password_file", \.databasePasswordFile, example: "/run/secrets/database-password",
             "A file that contains only the password. It replaces the password in the URL."),
         .number(
             "database.pool_size", \.databasePoolSize, 1...100,
-            "The size of a process's connection pool. A process also uses a few other connections (docs/database.md)."),
+            "The most connections of a process's pool under load. A process also uses a few others (docs/scaling.md)."),
         .text(
             "worker.name", \.workerName, example: "worker-1",
             "The worker's name in the database, in logs and in RabbitMQ. The default is host name and process id."),

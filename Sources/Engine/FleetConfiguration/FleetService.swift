@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetModel
 import FleetObservability
+import FleetStore
 import FleetWorker
 import FoundationEssentials
 import Glibc
@@ -105,13 +106,16 @@ extension FleetConfiguration {
         let password = try databasePasswordFile.map { file throws(ConfigurationError) in
             try Self.secret("database.password_file", in: file)
         }
+        var setting = "database.url (GAIA_DATABASE_URL)"
         do {
             var configuration = try PostgresConfiguration(url: databaseURL, password: password)
             configuration.applicationName = name
             configuration.poolSize = databasePoolSize
+            setting = FleetStore.directSetting
+            if let databaseDirectURL { try configuration.setDirectURL(databaseDirectURL, password: password) }
             return configuration
         } catch {
-            throw ConfigurationError("database.url (GAIA_DATABASE_URL): \(error)")
+            throw ConfigurationError("\(setting): \(error)")
         }
     }
 }

@@ -44,7 +44,7 @@ package struct SubsystemFactory: Sendable {
             }
             let own = HandlerDatabase(database, logger: settings.logger("gaia"))
             databases.append(own)
-            return { own.pool.use() }
+            return { own.pool }
         }
 
         /// A resource that several subsystems use. It is created once, and closed after all of them.
@@ -145,7 +145,7 @@ private final class ClosedOnce: Subsystem {
 
 /// Handlers have their own connections, so that they cannot delay claims and leases.
 private struct HandlerDatabase: Subsystem {
-    let pool: OnDemand<PostgresPool>
+    let pool: PostgresPool
     private let logger: Logger
 
     init(_ database: PostgresConfiguration, logger: Logger) {
@@ -157,18 +157,14 @@ private struct HandlerDatabase: Subsystem {
         // A worker that hangs must not keep its locks.
         configuration.sessionSettings["idle_in_transaction_session_timeout"] = "5s"
         self.logger = logger
-        // A handler must not keep the pool for longer without asking for it again.
-        pool = OnDemand(idleTime: .seconds(120)) { [configuration, logger] in
-            PostgresPool(configuration: configuration, logger: logger)
-        }
+        configuration.keepsConnection = false
+        pool = PostgresPool(configuration: configuration, logger: logger)
     }
 
     var definitions: [JobDefinition] { [] }
 
     func run() async {
-        await pool.run { [logger] pool in
-            do { try await pool.run() } catch { logger.error("handlers cannot use the database: \(error)") }
-        }
+        do { try await pool.run() } catch { logger.error("handlers cannot use the database: \(error)") }
     }
 
     func close() async {}

@@ -9,7 +9,7 @@ import Synchronization
 /// ```
 ///  withLock ─▶ request (a batch) ─▶ held │ waiting              release (a batch) ─▶ the next request gets the lock
 ///                                            ▲ poll (a batch)         │ of this worker: in the answer
-///   notifications (one LISTEN connection) ───┤                        ▼ of another: NOTIFY
+///   notifications, from the worker ──────────┤                        ▼ of another: NOTIFY
 ///   every second ────────────────────────────┘
 /// ```
 ///
@@ -36,7 +36,6 @@ package final class LockClient: Sendable {
     static let batchMax = 500
 
     private let store: FleetStore
-    private let database: PostgresConfiguration
     private let poll: Duration
     private let logger: Logger
     private let state = Mutex(State())
@@ -47,14 +46,10 @@ package final class LockClient: Sendable {
     private let pollQueue = BatchQueue<Int64>()
     private let releaseQueue = BatchQueue<Release>()
 
-    /// - Parameter database: for the LISTEN connection.
     package init(
-        store: FleetStore, database: PostgresConfiguration, poll: Duration = LockClient.pollInterval, logger: Logger
+        store: FleetStore, poll: Duration = LockClient.pollInterval, logger: Logger
     ) {
         self.store = store
-        var configuration = database
-        configuration.applicationName = "gaia locks"
-        self.database = configuration
         self.poll = poll
         self.logger = logger
     }
@@ -126,27 +121,20 @@ package final class LockClient: Sendable {
     /// Serves the jobs until the task is cancelled.
     ///
     /// - Parameter onFenced: called if the database reports that an epoch has ended.
-    package func run(worker: Int64, onFenced: @escaping @Sendable (WorkerEpoch) async -> Void = { _ in }) async {
+    package func run(onFenced: @escaping @Sendable (WorkerEpoch) async -> Void = { _ in }) async {
         await withDiscardingTaskGroup { group in
             group.addTask {
                 await self.follow(self.newRequests, self.owner(of:)) { await self.sendRequests($0, $1, onFenced) }
             }
             group.addTask { await self.follow(self.pollQueue, self.owner(of:), self.pollRequests) }
             group.addTask { await self.follow(self.releaseQueue, { $0.owner }, self.sendReleases) }
-            var isListening = false
             var polled = ContinuousClock.now
             while !Task.isCancelled {
                 let now = ContinuousClock.now
                 act { $0.expire(now: now) }
-                let waiting = state.withLock { $0.table.waiting }
-                if !waiting.isEmpty, !isListening {
-                    // Opened only when a job waits for the first time.
-                    isListening = true
-                    group.addTask { await self.listen(worker) }
-                }
                 if now - polled >= poll {
                     polled = now
-                    pollQueue.append(contentsOf: waiting)
+                    pollQueue.append(contentsOf: state.withLock { $0.table.waiting })
                 }
                 // Cancellation wakes this too, and ends the loop.
                 try? await Task.sleep(for: min(Self.tickInterval, poll))
@@ -275,25 +263,12 @@ package final class LockClient: Sendable {
         }
     }
 
-    private func listen(_ worker: Int64) async {
-        let listener = PostgresListener(
-            configuration: database, channels: [FleetStore.lockChannel(of: worker)], logger: logger)
-        await withDiscardingTaskGroup { group in
-            group.addTask {
-                do { try await listener.run() } catch {
-                    self.logger.warning(
-                        "cannot listen for lock notifications; polls every \(self.poll) instead: \(error)")
-                }
-            }
-            for await notification in listener.notifications {
-                switch notification {
-                case .message(_, let payload):
-                    if let request = Int64(payload) { act { $0.hint(request) } }
-                // Notifications may have been lost.
-                case .reconnected, .lagged: act { table in table.waiting.flatMap { table.hint($0) } }
-                }
-            }
-            group.cancelAll()
+    /// Takes a notification on the worker's lock channel.
+    package func handle(_ notification: PostgresNotification) {
+        switch notification {
+        case .message(_, let payload): if let request = Int64(payload) { act { $0.hint(request) } }
+        // Notifications may have been lost.
+        case .reconnected, .lagged: act { table in table.waiting.flatMap { table.hint($0) } }
         }
     }
 

@@ -24,7 +24,6 @@ package final class Dispatcher: Service {
     let databaseRecord = DatabaseRecord()
     let leadership: LeadershipRecord
     let requests: RequestMetrics
-    private let notifications: PostgresListener
     private let onReady: @Sendable () -> Void
 
     /// The most enqueue requests that are served at once. Each can have thousands of jobs in memory.
@@ -70,14 +69,8 @@ package final class Dispatcher: Service {
         var requesting = pooled
         requesting.poolSize = max(1, requesting.poolSize / 2)
         requestPool = PostgresPool(
-            configuration: requesting, logger: logger,
+            configuration: requesting, logger: logger, sharing: pool,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
-        var listening = configuration.database
-        listening.applicationName = "gaia scheduled jobs"
-        notifications = PostgresListener(
-            configuration: listening,
-            channels: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel, FleetStore.wakeChannel],
-            logger: logger)
     }
 
     package func run() async throws {
@@ -173,7 +166,6 @@ package final class Dispatcher: Service {
                     return .other
                 }
             }
-            add { try await self.requestPool.run() }
             add { try await self.publisher.run() }
             add { try await self.consumer.run() }
             add { await leadership.run() }
@@ -181,9 +173,8 @@ package final class Dispatcher: Service {
             add { await requests.followTypes() }
             add { await unroutable.run() }
             add { await ordered.run() }
-            add { try await self.notifications.run() }
             add {
-                for await notification in self.notifications.notifications {
+                for await notification in leadership.connection.notifications {
                     switch notification {
                     case .message(FleetStore.outboxChannel, _): eventsDue.notify()
                     case .message(FleetStore.wakeChannel, _): wakesDue.notify()
@@ -200,7 +191,6 @@ package final class Dispatcher: Service {
                 await requests.finished()
                 await self.consumer.close()
                 await self.publisher.close()
-                await self.notifications.close()
                 await self.requestPool.close()
                 return .stopped
             }

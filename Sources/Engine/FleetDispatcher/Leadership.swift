@@ -10,15 +10,19 @@ import PostgresClient
 /// follower that sees no renewal for a while ends the session. Each new leader begins a term. Every write of a duty names its
 /// term, so a late write of a deposed leader matches no row.
 ///
-/// A leader that has lost the broker steps down if a follower has one. Followers show that with a shared advisory lock. If no
-/// dispatcher has a broker, the leader stays, because some duties need only the database.
+/// A dispatcher without a session, for example behind a pooler, leases the term instead. Then only its renewals show that it is
+/// alive. Both kinds can compete in one fleet.
+///
+/// A leader that has lost the broker says so when it renews its term, and a follower that has one deposes it. If no dispatcher has
+/// a broker, the leader stays, because some duties need only the database.
 struct Leadership: Sendable {
     let store: FleetStore
     let name: String
     let logger: Logger
     let duties: [any Duty]
     let record: LeadershipRecord
-    private let database: PostgresConfiguration
+    /// It has the lock, and gets the notifications while this dispatcher leads.
+    let connection: PostgresDedicated
     private let hasBroker: @Sendable () -> Bool
 
     /// How often a follower tries to take the lock. A takeover should take at most twice as long.
@@ -31,8 +35,8 @@ struct Leadership: Sendable {
     static let heartbeat: Duration = .seconds(3)
     /// How long a leader can be without the broker. If the broker is gone for all, the followers have noticed that by then.
     static let brokerGrace: Duration = .seconds(2)
-    /// How long a dispatcher without the broker leaves the lock to one that has it. After that, the other one hangs.
-    static let deference: Duration = .seconds(10)
+    /// How long a dispatcher without the broker leaves the lead to one that has it.
+    static let deference: Duration = .seconds(3)
     /// How long the duties wait after the database has lost commits. Meanwhile workers cancel the jobs whose claims were lost.
     static let settling: Duration = .seconds(2)
 
@@ -48,86 +52,126 @@ struct Leadership: Sendable {
         self.duties = duties
         var configuration = database
         configuration.applicationName = "gaia leadership"
-        self.database = configuration
+        connection = PostgresDedicated(configuration: configuration, logger: logger)
     }
 
     /// Runs until the task is cancelled.
     func run() async {
-        var failures = 0
-        while !Task.isCancelled {
-            let dedicated = PostgresDedicated(configuration: database, logger: logger)
-            do {
-                let session = try await dedicated.connect()
-                try await follow(on: session)
-                let mayHaveLost = try await checkTimeline()
-                let term = try await FleetStore.beginTerm(name: name, on: session)
-                // Reset only here: connecting and locking also succeed on a read-only database.
-                failures = 0
-                await lead(term, after: mayHaveLost ? Self.settling : .zero, until: dedicated)
-            } catch {
-                if !Task.isCancelled {
-                    failures += 1
-                    if failures % 10 == 1 { logger.warning("leadership: \(error)") }
-                    // Cancellation ends the sleep and then the loop.
-                    try? await Task.sleep(for: RetryLoop().pause(afterFailure: failures))
-                }
+        await repeating {
+            do { try await compete(on: try await awaitSession()) } catch {
+                await connection.close()
+                throw error
             }
-            await dedicated.close()
         }
     }
 
-    /// Returns when this dispatcher has the leader's lock.
-    private func follow(on session: PostgresSession) async throws {
+    private func repeating(_ body: () async throws -> Void) async {
+        var failures = 0
+        while !Task.isCancelled {
+            do {
+                try await body()
+                failures = 0
+            } catch {
+                if Task.isCancelled { return }
+                failures += 1
+                if failures % 10 == 1 { logger.warning("leadership: \(error)") }
+                // Cancellation ends the sleep and then the loop.
+                try? await Task.sleep(for: RetryLoop().pause(afterFailure: failures))
+            }
+        }
+    }
+
+    /// Competes for a lease while there is no session: behind a pooler, or while only the direct URL fails.
+    private func awaitSession() async throws -> PostgresSession {
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            defer { group.cancelAll() }
+            while true {
+                do {
+                    if let session = try await store.openSession(connection) { return session }
+                    logger.warning(
+                        FleetStore.poolerWarning(
+                            cost:
+                                "the leader polls for new jobs, and a dead leader is replaced only after \(Self.lease)")
+                    )
+                    await repeating { try await compete(on: nil) }
+                } catch  where connection.hasDirectURL && !Task.isCancelled {
+                    if group.isEmpty {
+                        logger.warning("using a lease and polling until \(FleetStore.directSetting) works: \(error)")
+                        group.addTask { await repeating { try await compete(on: nil) } }
+                    }
+                }
+                try await Task.sleep(for: Self.renewInterval)
+            }
+        }
+    }
+
+    /// Follows, and then leads for one term.
+    private func compete(on session: PostgresSession?) async throws {
         var watch = LeaderWatch(lease: Self.lease)
-        var isReady = false
         var defersUntil = ContinuousClock.now + Self.deference
         while true {
-            if hasBroker() != isReady {
-                isReady.toggle()
-                try await FleetStore.setReady(isReady, on: session)
+            if hasBroker() || .now >= defersUntil, let (term, mayHaveLost) = try await beginTerm(on: session) {
+                return await lead(term, after: mayHaveLost ? Self.settling : .zero, isLeased: session == nil)
             }
-            let defers = !isReady && .now < defersUntil
-            let yields = defers ? try await FleetStore.isFollowerReady(on: session) : false
-            if !yields, try await FleetStore.takeLeadership(on: session) { break }
             try await Task.sleep(for: Self.attemptInterval)
-            try await look(&watch, on: session)
+            try await look(&watch)
             if watch.hasLeader { defersUntil = .now + Self.deference }
         }
-        if isReady { return try await FleetStore.setReady(false, on: session) }
-        // Otherwise this leader would step down for them again and again.
-        if .now >= defersUntil { try await FleetStore.dismissReadyFollowers(on: session) }
+    }
+
+    /// - Returns: nil if another dispatcher leads.
+    private func beginTerm(on session: PostgresSession?) async throws -> (term: Int64, mayHaveLost: Bool)? {
+        guard let session else {
+            guard let ended = try await store.endedTerm() else { return nil }
+            let mayHaveLost = try await mayHaveLostCommits()
+            return try await store.leaseTerm(name: name, after: ended).map { ($0, mayHaveLost) }
+        }
+        guard try await FleetStore.takeLeadership(on: session) else { return nil }
+        let mayHaveLost = try await mayHaveLostCommits()
+        try await connection.listen(
+            to: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel, FleetStore.wakeChannel], on: session)
+        return (try await FleetStore.beginTerm(name: name, on: session), mayHaveLost)
+    }
+
+    /// Another dispatcher can have noticed it first.
+    private func mayHaveLostCommits() async throws -> Bool {
+        if try await checkTimeline() { return true }
+        return try await store.hasLostCommits(within: Self.settling)
     }
 
     /// - Returns: whether the database may have lost commits.
-    @discardableResult
     private func checkTimeline() async throws -> Bool {
         guard let change = try await store.checkTimeline() else { return false }
         logger.warning("\(change.text) Unfinished jobs in the ledger will run, even if they have run since.")
         return change.cause != .crash
     }
 
-    /// Ends the session of a leader that has not renewed its term during its lease.
-    private func look(_ watch: inout LeaderWatch, on session: PostgresSession) async throws {
+    /// Deposes a leader that has not renewed its term during its lease, or that has lost the broker.
+    private func look(_ watch: inout LeaderWatch) async throws {
         let now = ContinuousClock.now
         guard now - watch.looked >= Self.renewInterval else { return }
-        guard let leader = watch.hungLeader(try await FleetStore.leaderLiveness(on: session), at: now) else { return }
-        if try await FleetStore.depose(leader, on: session) {
-            logger.warning("the leader has not renewed term \(leader.term) for \(Self.lease) and is deposed")
-        }
+        let sign = try await store.leaderLiveness()
+        let hangs = watch.hungLeader(sign, at: now) != nil
+        guard let leader = sign, hangs || leader.lacksBroker && hasBroker(),
+            try await store.depose(term: leader.term, session: leader.session)
+        else { return }
+        let reason = hangs ? "has not renewed term \(leader.term) for \(Self.lease)" : "has lost the broker"
+        logger.warning("the leader \(reason) and is deposed")
     }
 
-    private func lead(_ term: Int64, after delay: Duration, until dedicated: PostgresDedicated) async {
+    private func lead(_ term: Int64, after delay: Duration, isLeased: Bool) async {
         logger.notice("\(name) leads, term \(term)")
         record.begin(term)
         defer { record.end() }
         await withTaskGroup(of: Void.self) { group in
-            group.addTask {
-                if let lost = await dedicated.closed(), !Task.isCancelled {
-                    logger.warning("\(name) no longer leads, because its connection was lost: \(lost)")
+            if !isLeased {
+                group.addTask {
+                    if let lost = await connection.closed(), !Task.isCancelled {
+                        logger.warning("\(name) no longer leads, because its connection was lost: \(lost)")
+                    }
                 }
             }
-            group.addTask { await keep(term) }
-            group.addTask { await awaitBetterLeader() }
+            group.addTask { await keep(term, isLeased: isLeased) }
             for duty in duties {
                 group.addTask {
                     // Cancellation ends the sleep, and then the duty does not start.
@@ -135,44 +179,42 @@ struct Leadership: Sendable {
                     await perform(duty, term: term)
                 }
             }
-            // The connection is lost, the term has ended, or the leader steps down. Duties end only by cancellation.
+            // The connection is lost, or the term has ended. Duties end only by cancellation.
             await group.next()
             group.cancelAll()
-            await dedicated.close()
+            if isLeased { await resign(term) } else { await connection.close() }
         }
     }
 
-    /// Renews the term until it has ended or the task is cancelled.
-    private func keep(_ term: Int64) async {
-        while !Task.isCancelled {
-            do {
-                try await checkTimeline()
-                guard try await store.renewTerm(term) else {
-                    logger.warning("\(name) no longer leads, because another dispatcher has begun a term")
-                    return
-                }
-            } catch {
-                if !Task.isCancelled { logger.warning("the leader's term could not be renewed: \(error)") }
-            }
-            // Cancellation ends the sleep and then the loop.
-            try? await Task.sleep(for: Self.renewInterval)
+    /// Lets another dispatcher lead before the lease is over. It has tasks of its own, because a cancelled leader resigns too.
+    private func resign(_ term: Int64) async {
+        let resigning = Task { try await store.depose(term: term) }
+        let limit = Task {
+            try await Task.sleep(for: Self.renewInterval)
+            resigning.cancel()
         }
+        defer { limit.cancel() }
+        do { _ = try await resigning.value } catch { logger.notice("term \(term) ends with its lease: \(error)") }
     }
 
-    /// Returns when the broker is lost and a follower has it, or when the task is cancelled.
-    private func awaitBetterLeader() async {
+    /// Renews the term until it has ended or the task is cancelled. A leased term also ends where a session would be lost: with a
+    /// failover, or when the database does not answer.
+    private func keep(_ term: Int64, isLeased: Bool) async {
         var connectedAt = ContinuousClock.now
         while !Task.isCancelled {
             do {
-                try await Task.sleep(for: Self.attemptInterval * 2)
+                if try await checkTimeline(), isLeased { return }
                 if hasBroker() { connectedAt = .now }
-                guard .now - connectedAt >= Self.brokerGrace, try await store.isFollowerReady() else { continue }
-                return logger.warning(
-                    "\(name) no longer leads, because it has lost the broker and another dispatcher has not")
+                let lacksBroker = .now - connectedAt >= Self.brokerGrace
+                guard try await store.renewTerm(term, isLeased: isLeased, lacksBroker: lacksBroker) else {
+                    return logger.warning("\(name) no longer leads, because another dispatcher has ended its term")
+                }
             } catch {
-                // `keep` reports an outage of the database.
-                logger.debug("the followers could not be read: \(error)")
+                if !Task.isCancelled { logger.warning("the leader's term could not be renewed: \(error)") }
+                if isLeased { return }
             }
+            // Cancellation ends the sleep and then the loop.
+            try? await Task.sleep(for: Self.renewInterval)
         }
     }
 

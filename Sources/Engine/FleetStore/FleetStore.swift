@@ -63,7 +63,7 @@ package struct FleetStore: Sendable {
 
     /// Class of the workers' liveness locks: the advisory lock (class, worker id). The bytes spell "GAIA".
     package static let livenessLockClass: Int32 = 0x4741_4941
-    /// Class of the leader's advisory lock (class, 1). Followers share (class, 2).
+    /// Class of the leader's advisory lock (class, 1).
     package static let leaderLockClass: Int32 = 0x4741_4942
     /// Advisory lock: one migration runs at a time.
     static let migrationLock: Int64 = 0x4741_4941_0000_0001

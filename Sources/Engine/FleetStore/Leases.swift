@@ -154,13 +154,17 @@ extension FleetStore {
     /// The default length of a lease.
     package static let leaseDefault: Duration = .seconds(30)
 
+    /// - Parameter hasLock: whether a free liveness lock counts as its death from the start.
     /// - Throws: ``RegistrationRefused``
-    package func register(_ registration: WorkerRegistration, lease: Duration) async throws -> WorkerEpoch {
+    package func register(_ registration: WorkerRegistration, lease: Duration, hasLock: Bool = true) async throws
+        -> WorkerEpoch
+    {
         let values: [PostgresValue] = [
             .text(registration.name), .text(registration.host), .int32(registration.processID),
             .text(FleetModel.version),
             .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
             .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+            .bool(hasLock && registration.mode != .remote),
         ]
         do {
             let row = try await pool.pipeline([(SQL.registerWorker, values)])[0].only()
@@ -209,13 +213,18 @@ extension FleetStore {
         (SQL.releaseWorker, owner.values)
     }
 
-    /// Takes the worker's liveness lock. The session must be used for nothing else.
+    /// Takes the worker's liveness lock. The session must be from ``openSession(_:)``.
     ///
     /// - Returns: false if another session still holds it: an old connection of this worker that the server has not closed yet.
     package static func holdLiveness(of worker: Int64, on session: PostgresSession) async throws -> Bool {
         let rows = try await session.execute(
             SQL.holdLiveness, [.int32(livenessLockClass), .int32(Int32(truncatingIfNeeded: worker))])
         return try rows.only().get(0)
+    }
+
+    /// Records whether the worker holds its liveness lock. While it does not, only its lease counts.
+    package func noteLivenessLock(of worker: Int64) async throws {
+        try await pool.execute(SQL.noteLivenessLock, [.int32(Self.livenessLockClass), .int64(worker)])
     }
 
     /// The liveness of all workers whose epoch has not ended.
@@ -256,67 +265,68 @@ extension FleetStore {
         try await session.execute(SQL.takeLeadership, [.int32(leaderLockClass)]).only().get(0)
     }
 
-    /// Shows the leader whether this follower is connected to the broker. Call it only when that changes.
-    package static func setReady(_ isReady: Bool, on session: PostgresSession) async throws {
-        _ = try await session.execute(SQL.followerReady, [.int32(leaderLockClass), .bool(isReady)])
-    }
-
-    /// Whether a follower is connected to the broker.
-    package static func isFollowerReady(on session: PostgresSession) async throws -> Bool {
-        try await !session.execute(SQL.followers, [.int32(leaderLockClass), .bool(false)]).isEmpty
-    }
-
-    /// Ends the sessions of the followers that claim to be connected to the broker.
-    package static func dismissReadyFollowers(on session: PostgresSession) async throws {
-        _ = try await session.execute(SQL.followers, [.int32(leaderLockClass), .bool(true)])
-    }
-
-    package func isFollowerReady() async throws -> Bool {
-        try await pool.withConnection { try await Self.isFollowerReady(on: $0) }
-    }
-
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
     package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
-        try await session.execute(SQL.beginTerm, [.text(name)]).only().get(0)
+        try await session.execute(SQL.beginTerm, [.text(name), .null]).only().get(0)
     }
 
-    /// Begins a term without the lock, for tests.
+    /// Begins a term whoever leads, for tests.
     package func beginTerm(name: String) async throws -> Int64 {
         try await pool.withConnection { try await Self.beginTerm(name: name, on: $0) }
     }
 
-    /// - Returns: false if the term has ended.
-    package func renewTerm(_ term: Int64) async throws -> Bool {
-        try await !pool.execute(SQL.renewTerm, [.int64(term)]).isEmpty
+    /// The last term, if nobody leads.
+    package func endedTerm() async throws -> Int64? {
+        try await pool.execute(SQL.endedTerm, [.int32(Self.leaderLockClass)]).first?.get(0, as: Int64.self)
     }
 
-    /// The session that holds the leader's lock, and its last renewal, so that a follower can notice a leader that hangs.
+    /// Begins a term without the lock.
     ///
-    /// - Returns: nil if nobody holds the lock.
-    package static func leaderLiveness(on session: PostgresSession) async throws -> LeaderLiveness? {
-        try await session.execute(SQL.watchLeader, [.int32(leaderLockClass)]).first.map { row in
-            LeaderLiveness(session: try row.get(0), term: try row.get(1) ?? 0, renewedAt: try row.get(2) ?? "")
+    /// - Returns: nil if another dispatcher was faster.
+    package func leaseTerm(name: String, after ended: Int64) async throws -> Int64? {
+        try await pool.execute(SQL.beginTerm, [.text(name), .int64(ended)]).first?.get(0, as: Int64.self)
+    }
+
+    /// - Returns: false if the term has ended.
+    package func renewTerm(_ term: Int64, isLeased: Bool = false, lacksBroker: Bool = false) async throws -> Bool {
+        try await !pool.execute(SQL.renewTerm, [.int64(term), .bool(isLeased), .bool(lacksBroker)]).isEmpty
+    }
+
+    /// The leader's last renewal, so that a follower can notice a leader that hangs.
+    ///
+    /// - Returns: nil if nobody leads.
+    package func leaderLiveness() async throws -> LeaderLiveness? {
+        try await pool.execute(SQL.watchLeader, [.int32(Self.leaderLockClass)]).first.map { row in
+            var leader = LeaderLiveness(
+                session: try row.get(0), term: try row.get(1) ?? 0, renewedAt: try row.get(2) ?? "")
+            leader.lacksBroker = try row.get(3) ?? false
+            return leader
         }
     }
 
-    /// Ends the session of a leader that hangs.
+    /// Ends a leader's session or its lease.
     ///
-    /// - Returns: false if the session had already ended.
-    package static func depose(_ leader: LeaderLiveness, on session: PostgresSession) async throws -> Bool {
-        try await !session.execute(
-            SQL.depose, [.int32(leaderLockClass), .int32(leader.session), .int64(leader.term)]
-        ).isEmpty
+    /// - Returns: false if it had already ended.
+    @discardableResult
+    package func depose(term: Int64, session: Int32 = 0) async throws -> Bool {
+        try await !pool.execute(SQL.depose, [.int32(Self.leaderLockClass), .int32(session), .int64(term)]).isEmpty
+    }
+
+    /// Whether a dispatcher has noticed a failover or a restore in this time.
+    package func hasLostCommits(within time: Duration) async throws -> Bool {
+        try await pool.execute(SQL.recentLoss, [.int64(time.milliseconds)]).only().get(0)
     }
 }
 
 /// What shows whether the leader is alive. If two values read some time apart are equal, it did nothing in between.
 package struct LeaderLiveness: Sendable, Equatable {
-    /// The process id of the server's session that holds the lock.
+    /// The process id of the server's session that holds the lock; 0 for a leader without one.
     package let session: Int32
     /// 0 before the first term.
     package let term: Int64
     /// When the term was last renewed, by the database's clock.
     package let renewedAt: String
+    package var lacksBroker = false
 
     package init(session: Int32, term: Int64, renewedAt: String) {
         (self.session, self.term, self.renewedAt) = (session, term, renewedAt)

@@ -16,38 +16,70 @@ extension FleetStore {
     package func awaitReady(
         _ configuration: PostgresConfiguration, schemas: [Schema] = [.engine], limit: Duration, logger: Logger
     ) async throws {
-        // A separate connection reports errors at once; a statement would wait for a connection of the pool.
-        let probe = PostgresDedicated(configuration: configuration, logger: logger)
-        let status: SchemaStatus
-        do {
-            try await RetryLoop(initial: .milliseconds(200), limit: limit)(
-                isHopeless: { !(($0 as? PostgresError)?.isTransient ?? false) },
-                onFailure: { error, count, _ in
-                    if count == 1 || count % 10 == 0 {
-                        logger.warning("waiting for the database, at most \(limit): \(error)")
-                    }
-                },
-                {
-                    let session = try await probe.connect()
-                    do {
-                        if try await session.execute(SQL.writable).only().get(0) { return }
-                        throw PostgresError(
-                            kind: .server(sqlState: "25006"),
-                            message:
-                                "it is read-only; switch default_transaction_read_only off, or connect to the primary")
-                    } catch {
-                        await probe.close()
-                        throw error
-                    }
-                })
-            await probe.close()
-            status = try await schemaStatus(schemas)
-        } catch let error as PostgresError {
-            throw NotReady(
-                "the database cannot be used: \(error); check that it is running, and check database.url (GAIA_DATABASE_URL)"
-            )
+        func retrying(_ setting: String, _ body: @Sendable () async throws -> Void) async throws {
+            do {
+                try await RetryLoop(initial: .milliseconds(200), limit: limit)(
+                    isHopeless: { !(($0 as? PostgresError)?.isTransient ?? false) },
+                    onFailure: { error, count, _ in
+                        if count == 1 || count % 10 == 0 {
+                            logger.warning("waiting for the database, at most \(limit): \(error)")
+                        }
+                    }, body)
+            } catch let error as PostgresError {
+                throw NotReady("the database cannot be used: \(error); check that it is running, and check \(setting)")
+            }
         }
-        switch status {
+        try await retrying("database.url (GAIA_DATABASE_URL)") {
+            guard try await PostgresDedicated.probe(configuration, with: SQL.writable, logger: logger).only().get(0)
+            else {
+                throw PostgresError(
+                    kind: .server(sqlState: "25006"),
+                    message: "it is read-only; switch default_transaction_read_only off, or connect to the primary")
+            }
+            try await checkSchemas(schemas, logger: logger)
+        }
+        guard configuration.hasDirectURL else { return }
+        try await retrying(Self.directSetting) { _ = try await hasSessions(configuration, logger: logger) }
+    }
+
+    package static let directSetting = "database.direct_url (GAIA_DATABASE_DIRECT_URL)"
+
+    /// What a process logs if it has no session.
+    package static func poolerWarning(cost: String) -> Logger.Message {
+        "database.url leads to a connection pooler, so \(cost). To avoid that, set \(directSetting); see docs/scaling.md"
+    }
+
+    /// Connects a session for advisory locks and notifications.
+    ///
+    /// - Returns: nil behind a pooler without a direct URL.
+    /// - Throws: also if the direct URL leads to a pooler, or to a database in which the pool cannot see its locks.
+    package func openSession(_ connection: PostgresDedicated) async throws -> PostgresSession? {
+        do {
+            let session = try await connection.connect()
+            guard connection.hasDirectURL else { return session }
+            let mark = PostgresValue.int64(.random(in: .min ... .max))
+            try await session.execute(SQL.markSession, [mark])
+            if try await pool.execute(SQL.findSession, [mark]).only().get(0) { return session }
+            throw PostgresError(
+                kind: .invalidConfiguration,
+                message: "the direct URL leads to another database or server than database.url")
+        } catch {
+            await connection.close()
+            if error as? PostgresError == .pooled, !connection.hasDirectURL { return nil }
+            throw error
+        }
+    }
+
+    /// Whether ``openSession(_:)`` returns a session.
+    package func hasSessions(_ configuration: PostgresConfiguration, logger: Logger) async throws -> Bool {
+        let connection = PostgresDedicated(configuration: configuration, logger: logger)
+        let session = try await openSession(connection)
+        await connection.close()
+        return session != nil
+    }
+
+    private func checkSchemas(_ schemas: [Schema], logger: Logger) async throws {
+        switch try await schemaStatus(schemas) {
         case .current: break
         case .empty: throw NotReady("the database has no schema; run: gaia migrate")
         case .behind(let names):

@@ -1,13 +1,18 @@
 import FleetBroker
 import FleetModel
 import FleetStore
+import PostgresClient
 
 /// Makes a worker store its jobs in `gaia.backlog` instead of running them. Its definitions only check the payloads.
 package struct BacklogIntake: Sendable {
     /// The subsystems whose one definition takes jobs of any type.
     let openSubsystems: Set<String>
+    /// The pool of the process, whose idle connections the intake uses.
+    let pool: PostgresPool
 
-    package init(openSubsystems: Set<String>) { self.openSubsystems = openSubsystems }
+    package init(openSubsystems: Set<String>, pool: PostgresPool) {
+        (self.openSubsystems, self.pool) = (openSubsystems, pool)
+    }
 }
 
 /// An intake counts the attempts of remote workers as its own, and publishes their progress. So metrics, alerts

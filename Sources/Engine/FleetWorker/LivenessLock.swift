@@ -5,15 +5,19 @@ import PostgresClient
 import Synchronization
 
 /// Shows the leader that this process is alive: an advisory lock on its own database session. The server releases it the moment
-/// the process dies.
+/// the process dies. The same session gets the worker's notifications. Without a session, only the lease counts.
 ///
-/// Crash table: "its liveness connection breaks". The worker reconnects and takes the lock again within the grace period.
+/// Crash table: "its liveness connection breaks". Within the grace period, the worker takes the lock again or records that it has
+/// none.
 final class LivenessLock: Sendable {
     private let connection: PostgresDedicated
     private let logger: Logger
-    private let held = Mutex<Int64>(0)
+    private let store: FleetStore
+    private let lease: Duration
+    private let state = Mutex((worker: Int64(0), isHeld: false))
+    private let changed = AsyncSignal()
 
-    init(database: PostgresConfiguration, lease: Duration, logger: Logger) {
+    init(store: FleetStore, database: PostgresConfiguration, lease: Duration, logger: Logger) {
         var configuration = database
         configuration.applicationName = "gaia liveness"
         // A worker that is cut off runs its jobs until its lease is over. The server must not end the session before that, or the
@@ -22,36 +26,33 @@ final class LivenessLock: Sendable {
         configuration.sessionSettings["tcp_keepalives_idle"] = "\(silence / 1_000 + 1)"
         configuration.sessionSettings["tcp_user_timeout"] = "\(silence)"
         connection = PostgresDedicated(configuration: configuration, logger: logger)
-        self.logger = logger
+        (self.store, self.lease, self.logger) = (store, lease, logger)
     }
 
-    var worker: Int64 { held.withLock(\.self) }
+    var worker: Int64 { state.withLock { $0.worker } }
+    var isHeld: Bool { state.withLock { $0.isHeld } }
+    var notifications: PostgresNotifications { connection.notifications }
 
-    /// Registers the worker and takes its lock. It logs in first, because a login can take longer than the leader's grace period.
-    func take(registering register: () async throws -> WorkerEpoch) async throws -> WorkerEpoch {
-        // If this login or its session fails, `take` tries again.
-        let session = try? await connection.connect()
+    /// Tries once to take the lock. If that fails, ``keep()`` goes on.
+    func take(for worker: Int64) async {
+        state.withLock { $0.worker = worker }
         do {
-            let owner = try await register()
-            held.withLock { $0 = owner.worker }
-            if let session, (try? await hold(on: session)) != nil { return owner }
-            try await take()
-            return owner
+            if try await hold() { try await store.noteLivenessLock(of: worker) }
         } catch {
-            await connection.close()
-            throw error
+            logger.warning("the liveness lock could not be taken; trying again: \(error)")
+            changed.notify()
         }
     }
 
-    /// Retries until it has the lock, or the task is cancelled.
-    private func take() async throws {
-        try await RetryLoop(initial: .milliseconds(20), cap: .milliseconds(200))({
-            try await hold(on: connection.connect())
-        })
-    }
-
-    private func hold(on session: PostgresSession) async throws {
+    /// - Returns: false behind a pooler.
+    private func hold() async throws -> Bool {
+        guard let session = try await store.openSession(connection) else { return false }
         do {
+            try await connection.listen(
+                to: [
+                    FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel,
+                    FleetStore.backlogChannel, FleetStore.lockChannel(of: worker),
+                ], on: session)
             // The server may need a while to notice that our old session is gone.
             while try await !FleetStore.holdLiveness(of: worker, on: session) {
                 try await Task.sleep(for: Self.retryInterval)
@@ -61,6 +62,8 @@ final class LivenessLock: Sendable {
             await connection.close()
             throw error
         }
+        state.withLock { $0.isHeld = true }
+        return true
     }
 
     /// A fifth of the leader's grace period for a free lock.
@@ -68,12 +71,50 @@ final class LivenessLock: Sendable {
 
     /// Takes the lock again whenever the connection is lost, until it is closed.
     func keep() async {
-        while let lost = await connection.closed(), !Task.isCancelled {
-            logger.warning("the liveness connection was lost; reconnecting: \(lost)")
+        async let _ = recordChanges()
+        while !Task.isCancelled {
+            if isHeld {
+                guard let lost = await connection.closed() else { break }
+                logger.warning("the liveness connection was lost; reconnecting: \(lost)")
+                state.withLock { $0.isHeld = false }
+                changed.notify()
+            }
             // This throws only when it is cancelled.
-            do { try await take() } catch { break }
+            guard let isTaken = try? await retake() else { break }
+            changed.notify()
+            if isTaken { continue }
+            let cost = "this worker polls for changes, and if it dies, its jobs wait for its lease of \(lease)"
+            logger.warning(FleetStore.poolerWarning(cost: cost))
+            break
         }
         await connection.close()
+    }
+
+    private func retake() async throws -> Bool {
+        try await RetryLoop(initial: .milliseconds(20), cap: Self.retryInterval)(
+            onFailure: { error, count, _ in
+                if count % 500 == 10 {
+                    self.logger.warning("no liveness connection; using the lease and polling: \(error)")
+                }
+                // The server can have ended the old session since.
+                self.changed.notify()
+            }, { try await self.hold() })
+    }
+
+    /// This uses the pool, which can work while the direct URL does not.
+    private func recordChanges() async {
+        var isDue = false
+        while !Task.isCancelled {
+            if await changed.wait(atMost: isDue ? Self.retryInterval : lease) { isDue = true }
+            guard isDue else { continue }
+            do {
+                try await store.noteLivenessLock(of: worker)
+                isDue = false
+            } catch {
+                // The pool logs outages.
+                logger.debug("the state of the liveness lock could not be recorded: \(error)")
+            }
+        }
     }
 
     func close() async { await connection.close() }

@@ -40,8 +40,8 @@ public final class Worker: Service {
     package let store: FleetStore
     let publisher: AMQPPublisher
     let consumer: AMQPConsumer
-    let controlMessages: PostgresListener
-    private let liveness: LivenessLock
+    /// Nil for an intake: it runs no jobs, so its lease is enough.
+    let liveness: LivenessLock?
     let locks: LockClient
     let limits: LimitClient
     let workflows: LedgerWorkflows
@@ -154,20 +154,17 @@ public final class Worker: Service {
         pooled.waitsAfterCancellation = false
         let took = Timer(label: "gaia_database_seconds", dimensions: [("part", "worker")], factory: metrics)
         pool = PostgresPool(
-            configuration: pooled, logger: logger,
+            configuration: pooled, logger: logger, sharing: configuration.intake?.pool,
             onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) })
         store = FleetStore(pool: pool)
         history = HistoryRecorder(store: store, logger: logger)
-        liveness = LivenessLock(database: database, lease: configuration.lease, logger: logger)
-        locks = LockClient(store: store, database: database, logger: logger)
+        liveness =
+            configuration.mode == .push
+            ? LivenessLock(store: store, database: database, lease: configuration.lease, logger: logger) : nil
+        locks = LockClient(store: store, logger: logger)
         workflows = LedgerWorkflows(store: store)
         steps = StepStore(store)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
-        database.applicationName = "gaia control"
-        controlMessages = PostgresListener(
-            configuration: database,
-            channels: [FleetStore.controlChannel, FleetStore.limitChannel, FleetStore.reportChannel]
-                + (configuration.mode == .push ? [FleetStore.backlogChannel] : []), logger: logger)
     }
 
     // MARK: Starting and stopping
@@ -220,11 +217,9 @@ public final class Worker: Service {
 
     /// Registers the worker and takes its liveness lock, before it claims anything.
     private func register() async throws {
-        var asked = ContinuousClock.now
-        let owner = try await liveness.take {
-            asked = .now
-            return try await store.register(registration, lease: configuration.lease)
-        }
+        let asked = ContinuousClock.now
+        let owner = try await store.register(registration, lease: configuration.lease, hasLock: false)
+        await liveness?.take(for: owner.worker)
         var settings = WorkerCore.Settings(
             slots: Dictionary(uniqueKeysWithValues: subsystems.map { ($0, configuration.slotCount(of: $0)) }),
             lease: configuration.lease, drain: configuration.drain)
@@ -259,11 +254,10 @@ public final class Worker: Service {
             }
             add { try await self.publisher.run() }
             add { try await self.consumer.run() }
-            add { await self.liveness.keep() }
-            add { await self.locks.run(worker: self.liveness.worker) { self.feed(.fenced($0)) } }
+            add { await self.liveness?.keep() }
+            add { await self.locks.run { self.feed(.fenced($0)) } }
             add { await self.limits.run(owner: { self.owner }) { self.feed(.fenced($0)) } }
             add { await self.receive() }
-            add { try await self.controlMessages.run() }
             add { await self.followControlMessages() }
             add { await self.reportProgress() }
             add { await self.keepWritingLogs() }
@@ -305,10 +299,9 @@ public final class Worker: Service {
         if state.withLock(\.end) != .timedOut { await history.finish() }
         async let consumer: Void = consumer.close()
         async let publisher: Void = publisher.close()
-        async let controlMessages: Void = controlMessages.close()
-        async let liveness: Void = liveness.close()
+        async let liveness: Void? = liveness?.close()
         async let pool: Void = pool.close()
-        _ = await (consumer, publisher, controlMessages, liveness, pool)
+        _ = await (consumer, publisher, liveness, pool)
         let done = counters.values
         let end = state.withLock(\.end)
         if end == .timedOut {

@@ -85,6 +85,7 @@ extension Worker {
             return .renewed(isHeld, owner, asked: asked)
         case .beginEpoch(let last, let asked):
             try await store.restoreWorker(registration, as: last)
+            try await store.noteLivenessLock(of: last.worker)
             let owner = try await store.beginEpoch(worker: last.worker, lease: configuration.lease)
             logger.notice("new lease: \(owner) claims jobs again")
             return .epochBegan(owner, asked: asked)

@@ -10,6 +10,8 @@ extension Worker {
     static let cancellationsInterval: Duration = .milliseconds(500)
     /// How often to read the pauses and the state of the backlogs, for the same reason.
     static let pausesInterval: Duration = .seconds(5)
+    /// The same while the worker gets no notifications.
+    static let pollInterval: Duration = .seconds(1)
 
     /// Cancels jobs and pauses subsystems when an operator says so. A notification only says that something has changed; the
     /// tables say what. One task reads them, so that changes are applied in the order in which they are read.
@@ -17,7 +19,9 @@ extension Worker {
         let wakeUp = AsyncSignal()
         await withDiscardingTaskGroup { group in
             group.addTask {
-                for await notification in self.controlMessages.notifications {
+                guard let liveness = self.liveness else { return }
+                let lockChannel = FleetStore.lockChannel(of: liveness.worker)
+                for await notification in liveness.notifications {
                     switch notification {
                     case .message(FleetStore.limitChannel, let payload):
                         self.limits.handleNotification(payload)
@@ -26,9 +30,11 @@ extension Worker {
                     case .message(FleetStore.backlogChannel, let subsystem):
                         if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
+                    case .message(lockChannel, _): self.locks.handle(notification)
                     case .message: wakeUp.notify()
                     // Notifications may have been missed.
                     case .reconnected, .lagged:
+                        self.locks.handle(notification)
                         self.limits.notificationsLost()
                         wakeUp.notify()
                     }
@@ -39,7 +45,8 @@ extension Worker {
                 while !Task.isCancelled {
                     let isNotified = await wakeUp.wait(atMost: Self.cancellationsInterval)
                     do {
-                        if isNotified || ContinuousClock.now - looked >= Self.pausesInterval {
+                        let interval = self.liveness?.isHeld == true ? Self.pausesInterval : Self.pollInterval
+                        if isNotified || ContinuousClock.now - looked >= interval {
                             looked = .now
                             try await self.readPauses()
                             self.feed(.backlogs(try await self.currentBacklogs()))

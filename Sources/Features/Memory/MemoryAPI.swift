@@ -12,7 +12,7 @@ import ServiceLifecycle
 /// `/memories` of `gaia web`. It has its own connections, so searches cannot delay jobs and leases.
 final class MemoryAPI: WebPart {
     private let store: MemoryStore
-    private let database: OnDemand<PostgresPool>
+    private let database: PostgresPool
     private let logger: Logger
     private let bodyLimit: BodyLimit
 
@@ -24,13 +24,10 @@ final class MemoryAPI: WebPart {
         configuration.applicationName = "\(http.name) memory"
         (configuration.acquireTimeout, configuration.statementTimeout) = (http.backendTimeout, .seconds(30))
         let logger = context.logger
-        let database = OnDemand(idleTime: .seconds(120)) { [configuration] in
-            PostgresPool(configuration: configuration, logger: logger)
-        }
+        (configuration.keepsConnection, configuration.retriesFirstLogin) = (false, true)
+        let database = PostgresPool(configuration: configuration, logger: logger)
         (self.database, self.logger) = (database, logger)
-        store = try settings.memoryStore(metrics: context.metrics) {
-            database.use()
-        }
+        store = try settings.memoryStore(metrics: context.metrics) { database }
     }
 
     var services: [any Service] { [Upkeep(api: self)] }
@@ -41,11 +38,13 @@ final class MemoryAPI: WebPart {
         func run() async { await api.keepUp() }
     }
 
+    private func runPool() async {
+        do { try await database.run() } catch { logger.error("memories cannot use the database: \(error)") }
+    }
+
     private func keepUp() async {
         let (store, logger) = (store, logger)
-        async let _ = database.run { pool in
-            do { try await pool.run() } catch { logger.error("memories cannot use the database: \(error)") }
-        }
+        async let _ = runPool()
         // It throws only when it is cancelled.
         try? await cancelWhenGracefulShutdown {
             // So that a new model is filled without a request. The first store or search tries again.

@@ -75,7 +75,8 @@ final class PullIntake: Sendable {
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
         (settings.shared, settings.slow) = (configuration.shared, workers.slow)
-        settings.intake = BacklogIntake(openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)))
+        settings.intake = BacklogIntake(
+            openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)), pool: store.pool)
         let definitions = try subsystems.map { name in
             try types.first { $0.subsystem == name }?.definition ?? .anyPayload(of: name)
         }

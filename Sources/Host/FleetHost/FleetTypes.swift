@@ -63,12 +63,9 @@ extension FleetConfiguration {
         _ name: String, _ question: @Sendable (FleetStore) async throws -> Value
     ) async throws(LedgerUnavailable) -> Value {
         do {
-            // A dedicated connection fails at once. A statement would wait until the pool has a connection.
             var configuration = try database(name)
             configuration.acceptsReadOnlyPrimary = true
-            let probe = PostgresDedicated(configuration: configuration, logger: logger)
-            _ = try await probe.connect()
-            await probe.close()
+            try await PostgresDedicated.probe(configuration, logger: logger)
             return try await withStore(name) { store in
                 if try await store.schemaStatus().needsMigration {
                     throw LedgerUnavailable(description: "the database has no current schema; run: gaia migrate")

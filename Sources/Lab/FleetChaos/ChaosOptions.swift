@@ -24,6 +24,8 @@ package struct ChaosOptions: Sendable {
     package var length: Duration = .zero
     /// Whether some jobs kill the worker that runs them.
     package var hasPoison = true
+    /// Whether the fleet reaches the database only through PgBouncer in transaction mode.
+    package var hasPooler = false
 
     package init() {}
 

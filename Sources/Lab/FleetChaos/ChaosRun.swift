@@ -34,11 +34,8 @@ package struct ChaosRun: Sendable {
         self.progress = progress
     }
 
-    /// The limit for the database connections of a worker or a dispatcher: a pool, and one each for the liveness lock, for
-    /// cancellations and for locks.
-    private static let connectionsPerProcess = 8
-    /// `gaia web` also has two more pools, and listens for waiting jobs.
-    private static let connectionsPerWeb = 14
+    /// The most database connections of a dispatcher and of `gaia web`, as in docs/scaling.md. A worker has fewer.
+    private static let connectionsPerProcess = 7, connectionsPerWeb = 11
 
     private var connectionsMax: Int {
         (options.workers + 1 + options.dispatchers) * Self.connectionsPerProcess + ChaosOptions.webs
@@ -135,7 +132,14 @@ package struct ChaosRun: Sendable {
             try await link
         }
         let result: Result<ChaosReport, any Error>
-        do { result = .success(try await withFleet(plan, stack, volume, observer, target, port, clock)) } catch {
+        func run(_ databaseURL: String) async throws -> ChaosReport {
+            try await withFleet(plan, stack, volume, observer, target, port, clock, databaseURL: databaseURL)
+        }
+        do {
+            let url = stack.database.url
+            result = .success(
+                try await options.hasPooler ? PrivatePooler.with(.transaction, before: url, run) : run(url))
+        } catch {
             result = .failure(error)
         }
         await consumer.close()
@@ -159,11 +163,12 @@ package struct ChaosRun: Sendable {
         return secret
     }
 
-    private func supervisors(_ stack: Stack, _ targetPort: Int, _ clock: RunClock, secret: String) async throws
+    private func supervisors(
+        _ stack: Stack, _ targetPort: Int, _ clock: RunClock, databaseURL url: String, secret: String
+    ) async throws
         -> Supervisors
     {
         let amqp = try AMQPConfiguration(url: stack.environment["GAIA_AMQP_URL"] ?? "")
-        let url = stack.database.url
         // After a restart of the database, all processes log in at once. If a slow machine needs longer than the timeout for that,
         // they all start again, for ever.
         let patientURL = "\(url)?connect_timeout=\(ChaosOptions.patience.components.seconds)"
@@ -229,10 +234,11 @@ package struct ChaosRun: Sendable {
 
     private func withFleet(
         _ plan: ChaosPlan, _ stack: Stack, _ volume: SmallVolume?, _ observer: Observer, _ target: EffectTarget,
-        _ port: Int, _ clock: RunClock
+        _ port: Int, _ clock: RunClock, databaseURL: String
     ) async throws -> ChaosReport {
         progress("starting \(options.workers) workers, \(options.dispatchers) dispatchers, gaia web and sessions …")
-        let fleet = try await supervisors(stack, port, clock, secret: preparePull(FleetStore(pool: observer.pool)))
+        let fleet = try await supervisors(
+            stack, port, clock, databaseURL: databaseURL, secret: preparePull(FleetStore(pool: observer.pool)))
         let supervisors = fleet.all
         let sampler = ResourceSampler()
         let keeping = Task {

@@ -175,9 +175,8 @@ struct Observer: Sendable {
     func leader() async throws -> String? {
         try await ask(
             """
-            select l.name from gaia.leader l where exists (
-                select from pg_locks k join pg_stat_activity a using (pid)
-                where k.locktype = 'advisory' and k.granted and k.classid::bigint = \(FleetStore.leaderLockClass))
+            select name from gaia.leader where is_leased and renewed_at > now() - interval '4 seconds'
+                or exists (select from gaia.advisory_lock where class = \(FleetStore.leaderLockClass))
             """
         ).first?.get(0)
     }

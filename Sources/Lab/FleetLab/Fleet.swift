@@ -171,13 +171,15 @@ package final class Fleet: Sendable {
 ///   - databasePrefix: where PostgreSQL is installed, if not in /usr.
 ///   - settings: more settings for the processes of the fleet.
 package func withBenchStack<Value>(
-    management: Bool = false, databasePrefix: String? = nil, settings: [String: String] = [:],
+    management: Bool = false, databasePrefix: String? = nil, databaseSettings: [String: String] = [:],
+    settings: [String: String] = [:],
     _ body: (FleetConfiguration, Fleet, Stack) async throws -> Value
 ) async throws -> Value {
     let directory = "\(Stack.defaultDirectory())-bench-\(ProcessInfo.processInfo.processIdentifier)"
     Progress.shared.show("starting RabbitMQ and PostgreSQL …")
     var options = Stack.Options(directory: directory, management: management)
     options.databasePrefix = databasePrefix
+    options.databaseSettings = databaseSettings
     let stack = try await Stack.up(options)
     let result: Result<Value, any Error>
     do {

@@ -101,15 +101,16 @@ package final class PrivateNameServer: Sendable {
 }
 
 /// The command of a server for one port.
-private struct Candidate {
+struct Candidate {
     let executable: String
     let arguments: [String]
     /// The text that it logs when it listens.
     let sign: String
+    var user: String?
 }
 
 /// Starts a server on a free port. If another process takes the port first, it tries another port.
-private func listening(
+func listening(
     _ packages: [String], _ candidate: (UInt16) throws -> Candidate
 ) async throws -> (ChildProcess, UInt16) {
     var output = ""
@@ -124,7 +125,7 @@ private func listening(
         }
         ports.release()
         let process = try ChildProcess.start(
-            executable: candidate.executable, arguments: candidate.arguments, output: .capture)
+            executable: candidate.executable, arguments: candidate.arguments, output: .capture, user: candidate.user)
         if try await process.awaitOutput(containing: candidate.sign, within: .seconds(20)) { return (process, port) }
         output = process.capturedOutput
         _ = try await process.stop()

@@ -25,6 +25,8 @@ struct ChaosCommand: AsyncParsableCommand {
         var workers = 4
         @Option(name: .long, help: "The number of dispatchers.")
         var dispatchers = 3
+        @Flag(name: .long, help: "Connect the fleet through PgBouncer in transaction mode, without a direct URL.")
+        var pgbouncer = false
 
         func validate() throws {
             try checkCounts(workers, dispatchers)
@@ -38,6 +40,7 @@ struct ChaosCommand: AsyncParsableCommand {
             options.seed = seed
             options.workers = workers
             options.dispatchers = dispatchers
+            options.hasPooler = pgbouncer
             return options
         }
     }

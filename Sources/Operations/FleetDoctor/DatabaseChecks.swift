@@ -117,7 +117,7 @@ enum DatabaseChecks {
                     .connectionsNearLimit, "database",
                     "\(usage.used) of \(usage.limit) connections are in use (\(what)).",
                     remedy:
-                        "raise the limit, or lower database.pool_size; each worker and dispatcher uses pool_size + 2"))
+                        "raise the limit, lower database.pool_size, or use PgBouncer (docs/scaling.md)"))
         }
         if let age = server.oldestTransaction, age > thresholds.transactionAgeMax {
             findings.append(

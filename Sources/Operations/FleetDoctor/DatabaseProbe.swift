@@ -16,6 +16,9 @@ struct DatabaseProbe: Sendable {
         readOnly.applicationName = "gaia doctor"
         readOnly.acceptsReadOnlyPrimary = true
         readOnly.sessionSettings["jit"] = "off"
+        readOnly.sessionSettings["default_transaction_read_only"] = "on"
+        // Behind a pooler, settings are applied when the transaction has begun.
+        readOnly.sessionSettings["transaction_read_only"] = "on"
         // Fail soon, because somebody is waiting at the terminal.
         readOnly.acquireTimeout = min(readOnly.acquireTimeout, .seconds(10))
         self.configuration = readOnly
@@ -24,10 +27,7 @@ struct DatabaseProbe: Sendable {
 
     /// - Parameter notChecked: receives a line for each thing that this role cannot read.
     func read(_ notChecked: inout [String]) async throws -> DatabaseState {
-        // A dedicated connection fails at once with the reason. A statement would wait until the pool has a connection.
-        let probe = PostgresDedicated(configuration: configuration, logger: logger)
-        _ = try await probe.connect()
-        await probe.close()
+        try await PostgresDedicated.probe(configuration, logger: logger)
         let pool = PostgresPool(configuration: configuration, logger: logger)
         let running = Task { try await pool.run() }
         let result: Result<DatabaseState, any Error>
@@ -39,8 +39,13 @@ struct DatabaseProbe: Sendable {
 
     private func read(_ pool: PostgresPool, _ notChecked: inout [String]) async throws -> DatabaseState {
         let store = FleetStore(pool: pool)
-        // Not at login: libpq would take the server for a standby. This also opens the connection before the clock is measured.
-        try await pool.execute(SQL.readOnly)
+        do {
+            if try await !store.hasSessions(configuration, logger: logger) || configuration.hasDirectURL {
+                notChecked.append("the connection pooler: check its pool size and its TLS yourself (docs/scaling.md)")
+            }
+        } catch let error as PostgresError where configuration.hasDirectURL {
+            throw NotReady("\(FleetStore.directSetting): \(error)")
+        }
         let schema = try await store.schemaStatus(parts.schemas)
         var state = DatabaseState(
             target: configuration.target, server: try await readServer(pool, &notChecked), schema: schema)
@@ -99,8 +104,7 @@ struct DatabaseProbe: Sendable {
     }
 
     private func readRoles(_ pool: PostgresPool) async throws -> [DatabaseState.Role] {
-        let classes: [PostgresValue] = [.int32(FleetStore.livenessLockClass), .int32(FleetStore.leaderLockClass)]
-        return try await pool.execute(SQL.roles, classes).map { row in
+        try await pool.execute(SQL.roles).map { row in
             DatabaseState.Role(
                 name: try row.get("name"), part: try row.get("part"), wide: try row.get("wide"),
                 missing: try row.get("missing"), commitsAsynchronously: try row.get("commits_loosely"))

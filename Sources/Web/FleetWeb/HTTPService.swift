@@ -18,7 +18,7 @@ package final class HTTPService: Service {
     private let configuration: HTTPConfiguration
     private let logger: Logger
     private let onReady: @Sendable (HTTPAddress) -> Void
-    private let pool, reservedPool: PostgresPool
+    private let pool: PostgresPool
     private let publisher: AMQPPublisher
     private let context: WebContext
     private let responder: Responder
@@ -54,7 +54,7 @@ package final class HTTPService: Service {
             configuration: database, logger: logger, onAnswer: { [databaseRecord] in databaseRecord.note($0, $1, took) }
         )
         database.poolSize = 3
-        reservedPool = PostgresPool(configuration: database, logger: logger)
+        let reservedPool = PostgresPool(configuration: database, logger: logger, sharing: pool)
         var amqp = configuration.amqp
         amqp.retriesFirstLogin = true
         amqp.connectionName = "\(configuration.name) http publishing"
@@ -122,7 +122,6 @@ package final class HTTPService: Service {
                 throw error
             }
             add { try await self.publisher.run() }
-            add { try await self.reservedPool.run() }
             add { try await self.listener.run() }
             add {
                 let signals = self.context.parts.flatMap { $0.notifications.map { (channel: $0, signal: $1) } }
@@ -140,7 +139,6 @@ package final class HTTPService: Service {
             while let ended = try await group.next(), ended != .served {}
             await publisher.close()
             await listener.close()
-            await reservedPool.close()
             await pool.close()
             try await group.waitForAll()
         }

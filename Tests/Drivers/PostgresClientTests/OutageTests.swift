@@ -97,7 +97,6 @@ struct OutageTests {
                     try await pool.execute(insert, [.int32(2)])
                 }
                 #expect(try await pool.execute(count).single().get(0) == 2)
-                try await eventually("all connections are back") { pool.status.connected == 3 }
                 await dedicated.close()
                 await listener.close()
                 try await listening

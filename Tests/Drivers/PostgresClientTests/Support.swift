@@ -51,6 +51,7 @@ func patientConfiguration(_ url: String) throws -> PostgresConfiguration {
     (configuration.connectTimeout, configuration.acquireTimeout) = (testTimeout, testTimeout)
     (configuration.statementTimeout, configuration.lockTimeout) = (noTimeLimit, noTimeLimit)
     configuration.cancelTimeout = testTimeout
+    (configuration.growsAfter, configuration.shrinksAfter) = (.zero, noTimeLimit)
     return configuration
 }
 

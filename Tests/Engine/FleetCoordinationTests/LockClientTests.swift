@@ -30,7 +30,7 @@ private struct TestWorkers: Sendable {
 
     /// - Parameters:
     ///   - poll: long in tests of notifications.
-    ///   - deaf: whether the clients cannot connect to listen for notifications.
+    ///   - deaf: whether the clients get no notifications.
     static func use(
         _ count: Int = 1, poll: Duration = .seconds(1), deaf: Bool = false, _ body: (TestWorkers) async throws -> Void
     ) async throws {
@@ -39,7 +39,7 @@ private struct TestWorkers: Sendable {
             configuration.poolSize = 4
             (configuration.lockTimeout, configuration.statementTimeout) = (noTimeLimit, noTimeLimit)
             var listening = configuration
-            if deaf { listening = try PostgresConfiguration(url: "postgres://nobody@127.0.0.1:1/nothing") }
+            listening.applicationName = "gaia locks"
             try await withPool(configuration) { pool in
                 let store = FleetStore(pool: pool)
                 var members: [Member] = []
@@ -48,13 +48,21 @@ private struct TestWorkers: Sendable {
                         name: "w\(number)", host: "test", processID: 1, subsystems: ["test"], slots: 1)
                     members.append(
                         Member(
-                            client: LockClient(store: store, database: listening, poll: poll, logger: testLogger),
+                            client: LockClient(store: store, poll: poll, logger: testLogger),
                             owner: try await store.register(registration, lease: .seconds(3_600))))
                 }
-                let running = Task { [members] in
+                let running = Task { [members, listening] in
                     await withDiscardingTaskGroup { group in
                         for member in members {
-                            group.addTask { await member.client.run(worker: member.owner.worker) }
+                            group.addTask { await member.client.run() }
+                            if deaf { continue }
+                            let listener = PostgresListener(
+                                configuration: listening, channels: [FleetStore.lockChannel(of: member.owner.worker)],
+                                logger: testLogger)
+                            group.addTask { try? await listener.run() }
+                            group.addTask {
+                                for await notification in listener.notifications { member.client.handle(notification) }
+                            }
                         }
                     }
                 }
@@ -261,8 +269,9 @@ struct LockClientTests {
             let (one, two) = (workers.members[0], workers.members[1])
             _ = try await one.acquire("n", as: "holder")
             let waiting = Task { try await two.acquire("n", as: "waiter") }
-            let listeners = "pg_stat_activity where application_name = 'gaia locks' and query like 'LISTEN%'"
-            try await eventually("the waiter to listen") { try await workers.count(listeners) == 1 }
+            let listeners = "pg_stat_activity where datname = current_database() and query like 'LISTEN%'"
+            try await workers.awaitWaiters(1)
+            try await eventually("both to listen") { try await workers.count(listeners) == 2 }
             // Both in one script, so that the notification is sent while nobody listens.
             try await workers.pool.script(
                 """

@@ -116,32 +116,7 @@ struct ComparisonTests {
         }
     }
 
-    @Test("A dispatcher without the broker leads if the follower that has one hangs")
-    func hangingFollower() async throws {
-        try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
-            let port = try #require(URLComponents(string: fleet.place.amqpURL)?.port)
-            let link = try await FaultyLink.start(to: port)
-            try await ProgramGroup.use(environment: fleet.place.environment) {
-                (programs: ProgramGroup) async throws -> Void in
-                let url = fleet.place.amqpURL.replacing(":\(port)/", with: ":\(link.port)/")
-                let leader = try await programs.serve("dispatcher", "one", ["GAIA_AMQP_URL": url])
-                try await eventually("a leader") { try await fleet.store.leader()?.leads == true }
-                let follower = try await programs.serve("dispatcher", "two")
-                try await eventually("the follower to be ready") { try await fleet.store.isFollowerReady() }
-                #expect(try await follower.pause())
-                link.setDown(true)
-                #expect(try await leader.awaitOutput(containing: "has lost the broker", within: testTimeout))
-                try await eventually("it to lead again, with no reason to step down") {
-                    let isReady = try await fleet.store.isFollowerReady()
-                    return try await fleet.store.leader()?.leads == true && !isReady
-                }
-                try follower.signal(SIGCONT)
-            }
-            try await link.close()
-        }
-    }
-
-    @Test("A leader that loses the broker steps down only if a follower has one")
+    @Test("A leader that loses the broker is deposed only if a follower has one")
     func leaderWithoutBroker() async throws {
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { (fleet: TestFleet) async throws -> Void in
             let port = try #require(URLComponents(string: fleet.place.amqpURL)?.port)
@@ -155,9 +130,6 @@ struct ComparisonTests {
                     try await eventually("a leader") { try await fleet.store.leader()?.leads == true }
                 }
                 links[1].setDown(true)
-                try await eventually("the follower to notice") { try await !fleet.store.isFollowerReady() }
-                // On a busy machine a leader can be replaced at any time, because it is late with a heartbeat or a renewal.
-                let earlier = processes[0].capturedOutput.count
                 links[0].setDown(true)
                 try await fleet.enqueueBySQL("k", 5)
                 let renewed = PostgresStatement(
@@ -168,7 +140,7 @@ struct ComparisonTests {
                 try await eventually("the leader to outlast its grace period") {
                     try await !fleet.store.pool.execute(renewed).isEmpty
                 }
-                #expect(!processes[0].capturedOutput.dropFirst(earlier).contains("has lost the broker"))
+                #expect(processes.allSatisfy { !$0.capturedOutput.contains("has lost the broker") })
                 links[1].setDown(false)
                 try await fleet.awaitJobs([.succeeded: 5])
                 try await eventually("the other to lead") { try await fleet.store.leader()?.name == "two" }

@@ -105,7 +105,6 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
                             """
                             insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until)
                             values ('deaf', 'test', 1, '0', '{\(HealthyDeployment.unserved)}', 1, now() + interval '5 minutes');
-                            select pg_advisory_lock(\(FleetStore.livenessLockClass), id::int4) from gaia.worker where name = 'deaf';
                             """)
                         try await look()
                     }

@@ -92,11 +92,12 @@ package struct Isolated: Sendable {
 }
 
 extension PostgresConfiguration {
-    /// The same with time limits that a slow machine does not reach.
+    /// The same with time limits that a slow machine does not reach. Concurrent statements of a test get a connection each.
     package var patient: PostgresConfiguration {
         var copy = self
         (copy.connectTimeout, copy.acquireTimeout) = (testTimeout, testTimeout)
         (copy.statementTimeout, copy.lockTimeout) = (testTimeout, testTimeout)
+        (copy.growsAfter, copy.shrinksAfter) = (.zero, noTimeLimit)
         return copy
     }
 }

@@ -379,9 +379,10 @@ struct SharedResourceTests {
         try await Server.use {
             $0.connectionsMax = 16
         } _: { server in
-            try await eventually("the pool to be connected") { server.pool.status.connected == 3 }
             let mallory = try await server.open(8, sending: Server.request("GET /t/database", as: "mallory"))
-            try await eventually("two to have a connection") { server.pool.status.waiting == 6 }
+            try await eventually("two to have a connection") {
+                server.pool.status.busy == 2 && server.pool.status.waiting == 6
+            }
             #expect(try await server.ask("POST /t/quick", as: "mallory").status == 429)
             #expect(try await server.ask("GET /t/database", as: "ada").status == 200)
             server.gate.open()

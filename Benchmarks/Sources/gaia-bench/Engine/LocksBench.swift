@@ -81,8 +81,12 @@ private struct LockUsers: Sendable {
                     name: "bench-\(number)", host: "bench", processID: ProcessInfo.processInfo.processIdentifier,
                     subsystems: ["bench"], slots: 1)
                 let owner = try await store.register(registration, lease: .seconds(3_600))
-                let client = LockClient(store: store, database: configuration, logger: logger)
-                group.addTask { await client.run(worker: owner.worker) }
+                let client = LockClient(store: store, logger: logger)
+                group.addTask { await client.run() }
+                let listener = PostgresListener(
+                    configuration: configuration, channels: [FleetStore.lockChannel(of: owner.worker)], logger: logger)
+                group.addTask { try await listener.run() }
+                group.addTask { for await notification in listener.notifications { client.handle(notification) } }
                 members.append(Member(client: client, owner: owner))
             }
             let result: Result<Void, any Error>

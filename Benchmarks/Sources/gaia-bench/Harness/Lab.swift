@@ -37,10 +37,14 @@ struct Lab: Sendable {
     /// Runs `body` with new servers. Afterwards it stops all processes and removes the servers.
     static func run(
         _ report: Report, settings: [String: String] = [:], management: Bool = false, databasePrefix: String? = nil,
+        databaseSettings: [String: String] = [:],
         _ body: @Sendable (Lab) async throws -> Void
     ) async throws {
         let settings = ["GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_JWT_SECRET": jwtSecret].merging(settings) { $1 }
-        try await withBenchStack(management: management, databasePrefix: databasePrefix, settings: settings) {
+        try await withBenchStack(
+            management: management, databasePrefix: databasePrefix, databaseSettings: databaseSettings,
+            settings: settings
+        ) {
             _, fleet, stack in
             try await connect(report, stack, fleet, settings, body)
         }

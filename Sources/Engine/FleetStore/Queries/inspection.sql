@@ -86,11 +86,7 @@ select j.state, j.attempt, j.attempts_max, gaia.known_time(j.not_before, j.steps
     j.message_seen_at < (select checked_until from gaia.queue k where k.subsystem = j.subsystem and k.urgent = j.urgent) as is_lost,
     w.name as worker, w.state as worker_state,
     coalesce(w.epoch = j.epoch and w.state <> 'gone', false) as is_owned,
-    w.mode is not distinct from 'remote' or exists (
-        select from pg_locks l
-        where l.locktype = 'advisory' and l.granted and l.objsubid = 2
-          and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id % 4294967296) as is_connected,
+    w.has_lock is false or exists (select from gaia.advisory_lock k where k.class = $3::bigint and k.key = w.id % 4294967296) as is_connected,
     g.reason as scheduled_reason, g.due_at as scheduled_at, g.due_at <= now() as is_due,
     c.reason as cancel_reason, c.requested_at as cancel_requested_at,
     p.scope as pause, p.reason as pause_reason, p.since as paused_at,
@@ -151,13 +147,10 @@ order by state = 'gone', mode = 'remote', id
 limit $1;
 
 -- name: statusLeader
--- The leader, and whether it holds the lock now. $1 lock class
+-- The leader, and whether it leads now. $1 lock class
 select l.term, l.name, l.since,
-    exists (
-        select from pg_locks k
-        where k.locktype = 'advisory' and k.granted and k.objsubid = 2
-          and k.database = (select oid from pg_database where datname = current_database())
-          and k.classid::bigint = $1::bigint and k.objid = 1) as leads,
+    (l.is_leased and l.renewed_at > now() - interval '4 seconds') is true
+        or exists (select from gaia.advisory_lock k where k.class = $1::bigint and k.key = 1) as leads,
     gaia.scheduled_count() as scheduled_jobs,
     (select count(*) from gaia.scheduled_job where due_at <= now()) as overdue
 from gaia.leader l;
@@ -207,11 +200,8 @@ select
 -- $1 lock class, $2 the most to count
 select
     l.term, l.name, extract(epoch from now() - l.since)::float8 as since_seconds,
-    exists (
-        select from pg_locks k
-        where k.locktype = 'advisory' and k.granted and k.objsubid = 2
-          and k.database = (select oid from pg_database where datname = current_database())
-          and k.classid::bigint = $1::bigint and k.objid = 1) as leads,
+    (l.is_leased and l.renewed_at > now() - interval '4 seconds') is true
+        or exists (select from gaia.advisory_lock k where k.class = $1::bigint and k.key = 1) as leads,
     (select count(*) from (select from gaia.scheduled_job limit $2) a)::int8 as scheduled_jobs,
     (select count(*) from (select from gaia.scheduled_job where due_at <= now() limit $2) a)::int8 as overdue,
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,

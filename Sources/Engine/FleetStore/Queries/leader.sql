@@ -3,49 +3,51 @@
 -- name: takeLeadership
 -- Tries to take the leader's lock. One dispatcher holds it until its session ends.
 -- $1 lock class
-select pg_try_advisory_lock($1::int4, 1) as held;
-
--- name: followerReady
--- A follower holds this shared lock while it is connected to the broker.
--- $1 lock class, $2 whether to take it or to release it
-select case when $2 then pg_try_advisory_lock_shared($1::int4, 2) else pg_advisory_unlock_shared($1::int4, 2) end;
-
--- name: followers
--- The followers that are connected to the broker: see `SQL.followerReady`.
--- $1 lock class, $2 whether to end their sessions
-select case when $2 then pg_terminate_backend(k.pid) end
-from pg_locks k
-where k.locktype = 'advisory' and k.granted and k.objsubid = 2
-  and k.database = (select oid from pg_database where datname = current_database())
-  and k.classid::bigint = $1::bigint and k.objid = 2;
+select case when exists (select from gaia.leader where is_leased) then false else pg_try_advisory_lock($1::int4, 1) end as held;
 
 -- name: beginTerm
--- Begins the term of a new leader. Writes of earlier leaders no longer match any row.
--- $1 name
-insert into gaia.leader as l (term, name) values (1, $1)
-on conflict (only_row) do update set term = l.term + 1, name = excluded.name, since = now(), renewed_at = now()
+-- Begins the term of a new leader. Writes of earlier leaders no longer match any row. No row: another dispatcher was faster.
+-- $1 name, $2 for a dispatcher without the lock: the term that it has seen end
+insert into gaia.leader as l (term, name, is_leased) values (1, $1, $2::int8 is not null)
+on conflict (only_row) do update
+set term = l.term + 1, name = excluded.name, since = now(), renewed_at = now(), is_leased = excluded.is_leased,
+    lacks_broker = false, role = excluded.role
+where $2::int8 is null or l.term = $2::int8 and not l.is_leased
 returning term;
 
+-- name: endedTerm
+-- The last term. No row: a dispatcher leads. $1 lock class
+select coalesce((select term from gaia.leader), 0) as term
+where not exists (select from gaia.leader where is_leased)
+  and not exists (select from gaia.advisory_lock where class = $1::bigint and key = 1);
+
 -- name: renewTerm
--- Renews the leader's term. No row: another dispatcher leads. $1 term
-update gaia.leader set renewed_at = now() where term = $1 returning term;
+-- Renews the leader's term. No row: the term has ended.
+-- $1 term, $2 whether it leads without the lock, $3 whether it has lost the broker
+update gaia.leader set renewed_at = now(), lacks_broker = $3 where term = $1 and is_leased = $2 returning term;
 
 -- name: watchLeader
--- The session that holds the leader's lock, and the last renewal of its term. $1 lock class
-select k.pid, l.term, l.renewed_at::text as renewed_at
-from pg_locks k
+-- The session that holds the leader's lock, and the last renewal of the term. No row: nobody leads. $1 lock class
+select coalesce(k.pid, 0) as pid, l.term, l.renewed_at::text as renewed_at, l.lacks_broker
+from (select) one
 left join gaia.leader l on true
-where k.locktype = 'advisory' and k.granted and k.objsubid = 2
-  and k.database = (select oid from pg_database where datname = current_database())
-  and k.classid::bigint = $1::bigint and k.objid = 1;
+left join gaia.advisory_lock k on k.class = $1::bigint and k.key = 1
+where k.pid is not null or l.is_leased;
 
 -- name: depose
--- Ends the session of a leader that has not renewed its term, if it still holds the lock. Another dispatcher can then take the
--- lock.
+-- Ends the leader's session or its lease, unless another term has begun. Another dispatcher can then lead.
 -- $1 lock class, $2 session, $3 term
-select pg_terminate_backend(k.pid) as ended
-from pg_locks k
-where k.locktype = 'advisory' and k.granted and k.objsubid = 2
-  and k.database = (select oid from pg_database where datname = current_database())
-  and k.classid::bigint = $1::bigint and k.objid = 1 and k.pid = $2
-  and not exists (select from gaia.leader where term > $3);
+with ended as (
+    update gaia.leader set is_leased = false, lacks_broker = false where term = $3 and (is_leased or lacks_broker) returning true
+)
+select * from ended
+union all
+select pg_terminate_backend(pid)
+from gaia.advisory_lock
+where class = $1::bigint and key = 1 and pid = $2 and not exists (select from gaia.leader where term > $3);
+
+-- name: recentLoss
+-- Whether a dispatcher has noticed a failover or a restore just now. $1 within how many milliseconds
+select exists (
+    select from gaia.timeline
+    where cause in ('failover', 'restore') and noticed_at between now() - $1::int8 * interval '1 millisecond' and now());

@@ -2,10 +2,11 @@
 
 -- name: registerWorker
 -- Adds a worker and begins its first epoch.
--- $1 name, $2 host, $3 process id, $4 version, $5 subsystems, $6 slots, $7 lease in ms, $8 mode, $9 release, $10 types
-insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash)
+-- $1 name, $2 host, $3 process id, $4 version, $5 subsystems, $6 slots, $7 lease in ms, $8 mode, $9 release, $10 types,
+-- $11 has_lock
+insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash, has_lock)
 values ($1, $2, $3, $4, $5, $6, now() + $7 * interval '1 millisecond', $8, $9, $10::text::jsonb,
-    sha256(convert_to($10::text, 'UTF8')))
+    sha256(convert_to($10::text, 'UTF8')), $11)
 returning id, epoch;
 
 -- name: renewWorker
@@ -49,18 +50,28 @@ where id = $1 and epoch = $2 and state <> 'gone';
 -- $1 lock class, $2 the low 32 bits of the worker's id
 select pg_try_advisory_lock($1::int4, $2::int4) as held;
 
+-- name: noteLivenessLock
+-- A worker that is alive records whether the leader can see its lock.
+-- $1 lock class, $2 worker
+update gaia.worker set has_lock = not has_lock
+where id = $2 and has_lock <> exists (select from gaia.advisory_lock where class = $1::bigint and key = $2 % 4294967296);
+
+-- name: markSession
+-- With `SQL.findSession`, shows whether two connections lead to the same database on the same server. $1 a random number
+select pg_advisory_lock($1::int8)::text;
+
+-- name: findSession
+select not pg_try_advisory_xact_lock($1::int8) as is_found;
+
 -- name: workerLiveness
 -- For each worker: when it last renewed its lease, and whether it holds its liveness lock. A restart of the server or a failover
 -- releases all these locks while the workers live on. So a lock counts as held until its worker has renewed the lease with this
--- server. If the server seems to have started in the future, its clock was set back. A remote worker has no such lock: only its
+-- server. If the server seems to have started in the future, its clock was set back. For a worker without a lock, only its
 -- lease counts.
 -- $1 lock class
 select w.id, w.epoch, w.name, w.renewed_at,
-    w.mode = 'remote' or w.renewed_at <= server.began and server.began <= now() or exists (
-        select from pg_locks l
-        where l.locktype = 'advisory' and l.granted and l.objsubid = 2
-          and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $1::bigint and l.objid::bigint = w.id % 4294967296) as held,
+    not w.has_lock or w.renewed_at <= server.began and server.began <= now()
+        or exists (select from gaia.advisory_lock k where k.class = $1::bigint and k.key = w.id % 4294967296) as held,
     (extract(epoch from w.lease_until - w.renewed_at) * 1000)::int8 as lease_ms, w.mode = 'remote' as is_remote
 from gaia.worker w, (select greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp()) as began) server
 where w.state <> 'gone'
@@ -74,11 +85,7 @@ set epoch = w.epoch + 1, state = 'gone', gone_at = now(), busy = 0
 where w.id = $1 and w.epoch = $2 and w.state <> 'gone'
   and exists (select from gaia.leader where term = $4)
   and (w.renewed_at = $5
-    or w.mode <> 'remote' and not exists (
-        select from pg_locks l
-        where l.locktype = 'advisory' and l.granted and l.objsubid = 2
-          and l.database = (select oid from pg_database where datname = current_database())
-          and l.classid::bigint = $3::bigint and l.objid::bigint = w.id % 4294967296))
+    or w.has_lock and not exists (select from gaia.advisory_lock k where k.class = $3::bigint and k.key = w.id % 4294967296))
 returning w.id;
 
 -- name: orphaned

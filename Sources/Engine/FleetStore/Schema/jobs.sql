@@ -76,6 +76,13 @@ language sql stable as $$
         'at', gaia.time_text(now()))
 $$;
 
+-- The advisory locks with two numbers that are held in this database, such as those of workers and of the leader.
+create or replace view gaia.advisory_lock as
+select pid, classid::bigint as class, objid::bigint as key
+from pg_locks
+where locktype = 'advisory' and granted and objsubid = 2
+  and database = (select oid from pg_database where datname = current_database());
+
 -- Whether an epoch has not ended.
 create or replace function gaia.epoch_lives(the_worker bigint, the_epoch integer) returns boolean
 language plpgsql stable as $$

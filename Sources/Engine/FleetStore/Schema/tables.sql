@@ -52,6 +52,10 @@ create table gaia.worker (
     -- 'push': gets its jobs from the broker. 'remote': has only a lease, and no connection to the broker or the database.
     -- 'intake': moves jobs from the broker to gaia.backlog.
     mode text not null default 'push' check (mode in ('push', 'remote', 'intake')),
+    -- Whether a free liveness lock means that it has died. If not, for example behind a pooler, only its lease counts.
+    has_lock boolean not null default false,
+    -- Its database role, for gaia doctor.
+    role text not null default session_user,
     -- The setting worker.release.
     release text,
     -- The types that it has handlers for, each with its JSON Schema as a string. During a rolling deploy, workers differ, and
@@ -429,7 +433,13 @@ create table gaia.leader (
     since timestamptz not null default now(),
     -- The leader's advisory lock is released when its session ends. A leader that hangs or is cut off may keep its session, so it
     -- must also renew its term.
-    renewed_at timestamptz not null default now()
+    renewed_at timestamptz not null default now(),
+    -- It has no session for the lock, and leads until it resigns or a follower deposes it.
+    is_leased boolean not null default false,
+    -- A follower that is connected to the broker can depose it.
+    lacks_broker boolean not null default false,
+    -- Its database role, for gaia doctor.
+    role text not null default session_user
 );
 
 -- Schedules (cron). Each tick creates one job whose key names the schedule and the tick, so it is created once, however many

@@ -1,9 +1,5 @@
 -- What the doctor reads from the database.
 
--- name: readOnly
--- Lets the server refuse any write of this session.
-select set_config('default_transaction_read_only', 'on', false);
-
 -- name: server
 -- Settings and load of the server, this database and this session.
 select current_setting('server_version_num')::int8 as version, pg_is_in_recovery() as standby,
@@ -55,18 +51,16 @@ order by name;
 
 -- name: roles
 -- The roles of processes and monitors: the privileges that each has but does not need, and those that it lacks. A role
--- is recognised by the locks that its sessions hold, or by the end of its name.
--- $1 lock class of live workers, $2 lock class of the leader
+-- is recognised by the workers and the leader that use it, or by the end of its name.
 with known as (
-    select a.usesysid as role,
-        case when l.classid::bigint = $2::bigint then 'dispatcher'
-            when (select w.mode from gaia.worker w where w.id % 4294967296 = l.objid::bigint limit 1) = 'intake' then 'web'
-            else 'worker' end as part
-    from pg_locks l
-    join pg_stat_activity a on a.pid = l.pid
-    where l.locktype = 'advisory' and l.granted and l.objsubid = 2
-      and l.database = (select oid from pg_database where datname = current_database())
-      and l.classid::bigint in ($1::bigint, $2::bigint)
+    select r.oid as role, p.part
+    from (
+        select role, case mode when 'intake' then 'web' else 'worker' end as part
+        from gaia.worker where state <> 'gone' and mode <> 'remote' and lease_until > now()
+        union
+        select role, 'dispatcher' from gaia.leader where renewed_at > now() - interval '30 seconds'
+    ) p
+    join pg_roles r on r.rolname = p.role
     union
     select r.oid, substring(r.rolname from '_(worker|dispatcher|web|monitor)$')
     from pg_roles r
