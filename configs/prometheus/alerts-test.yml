@@ -752,7 +752,7 @@ tests:
   # GaiaBacklogOld
   - <<: *usual
     input_series:
-      - series: 'gaia_backlog_oldest_seconds{subsystem="mail"}'
+      - series: 'gaia_subsystem_oldest_seconds{subsystem="mail"}'
         values: '0+60x30'
     alert_rule_test:
       - eval_time: 15m
@@ -763,7 +763,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, subsystem: "mail"}
             exp_annotations:
-              summary: "A job has been ready in the backlog of mail for more than ten minutes"
+              summary: "A job of mail has been ready for more than ten minutes"
               description: "It has waited 17m 0s. Add workers, or check whether they are stuck."
               runbook_url: "https://example.org/docs/monitoring.md#gaiabacklogold"
   # GaiaWebErrors

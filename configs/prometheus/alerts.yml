@@ -59,11 +59,11 @@ groups:
           description: "gaia status names the type. Start a worker that has it."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/monitoring.md#gaiabacklogunserved'
       - alert: GaiaBacklogOld
-        expr: 'max by (subsystem) (gaia_backlog_oldest_seconds) > 600'
+        expr: 'max by (subsystem) (gaia_subsystem_oldest_seconds) > 600'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A job has been ready in the backlog of {{ $labels.subsystem }} for more than ten minutes"
+          summary: "A job of {{ $labels.subsystem }} has been ready for more than ten minutes"
           description: "It has waited {{ $value | humanizeDuration }}. Add workers, or check whether they are stuck."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/monitoring.md#gaiabacklogold'
       - alert: GaiaRetryStorm

@@ -134,6 +134,7 @@ package final class Dispatcher: Service {
         let (jobsDue, eventsDue, wakesDue) = (AsyncSignal(), AsyncSignal(), AsyncSignal())
         let (resultsDue, epochEnded) = (AsyncSignal(), AsyncSignal())
         let record = self.leadership
+        let demand = DemandService(store: store, amqp: configuration.amqp, record: record, logger: logger)
         let more = try configuration.duties(
             DutyContext(store: store, publisher: publisher, record: record, logger: logger))
         let leadership = Leadership(
@@ -177,6 +178,7 @@ package final class Dispatcher: Service {
             add { try await self.publisher.run() }
             add { try await self.consumer.run() }
             add { await leadership.run() }
+            add { await demand.run() }
             add { await requests.run() }
             add { await requests.followTypes() }
             add { await unroutable.run() }
@@ -185,9 +187,14 @@ package final class Dispatcher: Service {
             add {
                 for await notification in self.notifications.notifications {
                     switch notification {
-                    case .message(FleetStore.outboxChannel, _): eventsDue.notify()
-                    case .message(FleetStore.wakeChannel, _): wakesDue.notify()
-                    case .message: for signal in [jobsDue, resultsDue] { signal.notify() }
+                    case .message(let channel, let payload):
+                        let signals =
+                            switch channel {
+                            case FleetStore.outboxChannel: [eventsDue]
+                            case FleetStore.wakeChannel: [wakesDue]
+                            default: [jobsDue, resultsDue]
+                            }
+                        for signal in signals { signal.notify(repeating: payload == FleetStore.morePayload) }
                     case .reconnected, .lagged:
                         for signal in [jobsDue, eventsDue, resultsDue, wakesDue] { signal.notify() }
                     }

@@ -7,6 +7,7 @@
 ///  gaia.enqueue ──▶ EnqueueService ──▶ Enqueuer ──now──▶ gaia.jobs
 ///       reply_to ◀──┘    (or HTTP) ──▶     └──later──▶ ledger, scheduled
 ///  gaia.ordered ──▶ OrderedService ──▶ ledger, in the order of the queue
+///  queues, backlogs ──▶ DemandService, on the leader ──▶ metrics for autoscalers
 ///
 ///  leader (advisory lock, term) ─┬─ StageDuty      jobs due ──▶ the backlog; or gaia.jobs, confirmed ──▶ removed
 ///                                ├─ RescueDuty     dead worker ──▶ its epoch ends, its jobs are due

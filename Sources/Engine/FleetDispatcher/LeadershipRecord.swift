@@ -88,23 +88,37 @@ package final class LeadershipRecord: Sendable {
         state.withLock { if $0.term != nil { $0.fleet[duty] = samples } }
     }
 
-    /// Reports the gauges `gaia_backlog_NAME` in the same way.
     func measured(_ backlogs: [BacklogRecord]) {
-        let gauges: [(name: String, help: String, value: (BacklogRecord) -> Double)] = [
+        let gauges: [SubsystemGauge<BacklogRecord>] = [
             ("waiting_jobs", "Jobs that wait in the backlog.", { Double($0.waiting) }),
-            ("ready_jobs", "Jobs in the backlog that a worker can pick now.", { Double($0.ready) }),
-            ("oldest_seconds", "Age of the oldest job that a worker can pick now.", { $0.oldestSeconds }),
             ("blocked_groups", "Groups whose first job was discarded.", { Double($0.blockedGroups) }),
             ("unserved_types", "Types with ready jobs that no live worker runs.", { Double($0.unservedTypes.count) }),
         ]
+        report(gauges, as: "gaia_backlog", of: backlogs) { $0.subsystem.name }
+    }
+
+    func measured(_ demands: [Demand]) {
+        let gauges: [SubsystemGauge<Demand>] = [
+            ("ready_jobs", "Jobs that a free worker could start now.", { Double($0.ready) }),
+            ("running_jobs", "Jobs that run.", { Double($0.running) }),
+            ("oldest_seconds", "How long the oldest ready job has waited.", { $0.oldestSeconds }),
+        ]
+        report(gauges, as: "gaia_subsystem", of: demands) { $0.subsystem }
+    }
+
+    private typealias SubsystemGauge<Row> = (name: String, help: String, value: (Row) -> Double)
+
+    private func report<Row>(
+        _ gauges: [SubsystemGauge<Row>], as prefix: String, of rows: [Row], subsystem: (Row) -> String
+    ) {
         let samples = gauges.flatMap { gauge in
-            backlogs.map {
+            rows.map {
                 MetricSample(
-                    "gaia_backlog_\(gauge.name)", .gauge, help: "\(gauge.help) Only the leader reports it.",
-                    [("subsystem", $0.subsystem.name)], value: gauge.value($0))
+                    "\(prefix)_\(gauge.name)", .gauge, help: "\(gauge.help) Only the leader reports it.",
+                    [("subsystem", subsystem($0))], value: gauge.value($0))
             }
         }
-        state.withLock { if $0.term != nil { $0.fleet["backlogs"] = samples } }
+        state.withLock { if $0.term != nil { $0.fleet[prefix] = samples } }
     }
 
     private func meter(_ duty: String) -> (time: CoreMetrics.Timer, failures: Counter) {

@@ -8,14 +8,12 @@ struct MeasureDuty: Duty {
     let wakeUp = AsyncSignal()
 
     static let interval: Duration = .seconds(10)
-    /// The gauges of a backlog stop here.
-    static let countMax = 100_000
 
     var name: String { "measure" }
 
     func round(term: Int64) async throws -> Duration {
         record.measured(by: name, LeadershipRecord.gauges(try await store.fleetState()))
-        record.measured(try await store.backlogs(countMax: Self.countMax))
+        record.measured(try await store.backlogs(countMax: Demand.countMax))
         return Self.interval
     }
 }

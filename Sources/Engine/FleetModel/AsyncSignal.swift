@@ -7,6 +7,7 @@ import Synchronization
 package final class AsyncSignal: Sendable {
     private struct State {
         var isSignalled = false
+        var repeatsSince: ContinuousClock.Instant?
         var number: UInt64 = 0
         var waiter: (number: UInt64, continuation: CheckedContinuation<Bool, Never>)?
     }
@@ -16,8 +17,13 @@ package final class AsyncSignal: Sendable {
     package init() {}
 
     /// Wakes the waiting task.
-    package func notify() {
+    package func notify() { notify(repeating: false) }
+
+    /// - Parameter repeating: whether more work may follow without a notification. Then the task is woken again and again, at
+    ///   intervals that double from 2 ms, until they reach its own pause.
+    package func notify(repeating: Bool) {
         let waiter = state.withLock { state -> CheckedContinuation<Bool, Never>? in
+            if repeating { state.repeatsSince = .now }
             guard let waiter = state.waiter else {
                 state.isSignalled = true
                 return nil
@@ -33,6 +39,11 @@ package final class AsyncSignal: Sendable {
     /// - Returns: whether there was a notification.
     @discardableResult
     package func wait(atMost pause: Duration) async -> Bool {
+        let interval = state.withLock(\.repeatsSince).map { max(.milliseconds(2), $0.duration(to: .now)) } ?? pause
+        return await suspend(atMost: min(interval, pause)) || interval < pause
+    }
+
+    private func suspend(atMost pause: Duration) async -> Bool {
         let number = state.withLock { state in
             state.number += 1
             return state.number

@@ -29,6 +29,8 @@ extension FleetStore {
     package static let reportChannel = "gaia_report"
     /// Notifies the leader that jobs are due.
     package static let scheduledJobsChannel = "gaia_scheduled_job"
+    /// The payload which says that other transactions may commit without a notification. See Schema/notifying.sql.
+    package static let morePayload = "more"
 
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
         let word: String = try await pool.execute(

@@ -63,19 +63,22 @@ package struct WorkerLoad: Sendable {
         package let counters: SubsystemCounters?
         /// For how long the worker has had jobs and free slots but claimed none. Nil if it claims jobs.
         package let stalledSeconds: Int?
+        /// The age of the oldest message that waits for a slot.
+        let waitedMilliseconds: Int64?
 
         static let noticesMax = 10
         static let noticeCharactersMax = 200
 
         package init(
             name: String, busy: Int, slots: Int, waiting: Int, notices: [String] = [], holdings: String? = nil,
-            counters: SubsystemCounters? = nil, stalledSeconds: Int? = nil
+            counters: SubsystemCounters? = nil, stalledSeconds: Int? = nil, waited: Duration? = nil
         ) {
             (self.name, self.busy, self.slots, self.waiting) = (name, busy, slots, waiting)
             self.notices = notices.prefix(Self.noticesMax).map { String($0.prefix(Self.noticeCharactersMax)) }
             self.holdings = holdings.map { String($0.prefix(Self.noticeCharactersMax)) }
             self.counters = counters
             self.stalledSeconds = stalledSeconds
+            waitedMilliseconds = waited?.milliseconds
         }
     }
 
@@ -94,11 +97,13 @@ package struct WorkerLoad: Sendable {
         var holdings: String?
         var counters: SubsystemCounters?
         var stalledSeconds: Int?
+        var waitedMilliseconds: Int64?
 
         enum CodingKeys: String, CodingKey {
             case busy, slots, waiting, notices, holdings
             case counters
             case stalledSeconds = "stalled_s"
+            case waitedMilliseconds = "waited_ms"
         }
     }
 
@@ -111,7 +116,8 @@ package struct WorkerLoad: Sendable {
                         $0.name,
                         Reported(
                             busy: $0.busy, slots: $0.slots, waiting: $0.waiting, notices: $0.notices,
-                            holdings: $0.holdings, counters: $0.counters, stalledSeconds: $0.stalledSeconds)
+                            holdings: $0.holdings, counters: $0.counters, stalledSeconds: $0.stalledSeconds,
+                            waitedMilliseconds: $0.waitedMilliseconds)
                     )
                 }, uniquingKeysWith: { $1 })
             return String(decoding: try JSONEncoder().encode(reported), as: UTF8.self)

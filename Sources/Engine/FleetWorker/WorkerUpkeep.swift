@@ -26,7 +26,7 @@ extension Worker {
                     case .message(FleetStore.backlogChannel, let subsystem):
                         if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
-                    case .message: wakeUp.notify()
+                    case .message(_, let payload): wakeUp.notify(repeating: payload == FleetStore.morePayload)
                     // Notifications may have been missed.
                     case .reconnected, .lagged:
                         self.limits.notificationsLost()
@@ -90,7 +90,8 @@ extension Worker {
                 WorkerLoad.Subsystem(
                     name: name, busy: load.busy, slots: slots[name] ?? 0, waiting: load.waiting,
                     notices: notices[name] ?? [], holdings: holdings[name], counters: jobMetrics.counters(of: name),
-                    stalledSeconds: stall.map { Int($0 / .seconds(1)) })
+                    stalledSeconds: stall.map { Int($0 / .seconds(1)) },
+                    waited: state.withLock { $0.core?.intake.longestWait(of: name, at: .now) })
             })
     }
 

@@ -57,7 +57,7 @@ struct DeploymentFilesTests {
         let python = try #require(
             ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"],
             "run ./gaia test, or set GAIA_TEST_PYTHON to a Python that has kubernetes-validate")
-        let files = try Self.files("kubernetes").map(\.path)
+        let files = try Self.files("kubernetes").map(\.path) + ["\(Self.configs.path)/autoscaling/hpa.yaml"]
         let good = try await Self.verdict(python, ["-m", "kubernetes_validate", "--strict"] + files)
         #expect(good.isGood, "\(good.words)")
         let bad = FileManager.default.temporaryDirectory.appending(path: "manifest-\(UUID().uuidString).yaml")
@@ -65,6 +65,25 @@ struct DeploymentFilesTests {
         try String(contentsOfFile: try #require(files.first), encoding: .utf8)
             .replacing("replicas:", with: "replikas:").write(to: bad, atomically: false, encoding: .utf8)
         #expect(try await Self.verdict(python, ["-m", "kubernetes_validate", "--strict", bad.path]).isGood == false)
+    }
+
+    @Test("The ScaledObject matches the models that are generated from KEDA's schema, and has no unknown fields")
+    func scaledObject() async throws {
+        let python = try #require(ProcessInfo.processInfo.environment["GAIA_TEST_PYTHON"], "run ./gaia test")
+        // A model drops unknown fields and converts types, so the document must come back unchanged.
+        let script = """
+            import sys, yaml
+            from cloudcoil.models.keda.v1alpha1 import ScaledObject
+            def is_valid(text):
+                document = yaml.safe_load(text)
+                return ScaledObject.model_validate(document).model_dump(by_alias=True, exclude_unset=True) == document
+            text = open(sys.argv[1]).read()
+            assert is_valid(text)
+            assert not is_valid(text.replace("WindowSeconds", "Window"))
+            assert not is_valid(text.replace("Count: 10", "Count: '10'"))
+            """
+        let verdict = try await Self.verdict(python, ["-c", script, "\(Self.configs.path)/autoscaling/keda.yaml"])
+        #expect(verdict.isGood, "\(verdict.words)")
     }
 
     @Test("Each deployment starts one new process, and waits for it, before it stops an old one")

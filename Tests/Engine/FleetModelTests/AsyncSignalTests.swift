@@ -3,6 +3,14 @@ import Testing
 
 @Suite("AsyncSignal", .timeLimit(.minutes(30)))
 struct AsyncSignalTests {
+    @Test("A repeating notification ends several waits, until its intervals reach the pause")
+    func repeating() async {
+        let signal = AsyncSignal()
+        signal.notify(repeating: true)
+        for _ in 0..<3 { #expect(await signal.wait(atMost: .seconds(3_600))) }
+        #expect(await !signal.wait(atMost: .milliseconds(3)))
+    }
+
     @Test("A timeout that has already passed still ends the wait")
     func shortPauses() async {
         await withDiscardingTaskGroup { group in

@@ -19,7 +19,7 @@ struct PrometheusTests {
     func rules() async throws {
         for arguments in [
             ["check", "rules", Self.rules.path],
-            ["test", "rules"] + Self.ruleTests,
+            ["test", "rules", "\(packageRoot)/configs/autoscaling/rules-test.yml"] + Self.ruleTests,
         ] {
             let run = try await Program.run("promtool", arguments, within: testTimeout * 2)
             #expect(run.status == .exited(0), "\(run.output)")

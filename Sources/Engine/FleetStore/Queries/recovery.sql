@@ -107,7 +107,6 @@ with judged as materialized (
     set lost_at = now(), lost_jobs = f.lost + case when q.lost_at > now() - interval '1 hour' then q.lost_jobs else 0 end
     from found f
     where q.subsystem = f.subsystem and q.urgent = f.urgent and f.lost > 0
-    returning pg_notify('gaia_scheduled_job', '')
 )
 select subsystem, urgent, lost, unchecked from found;
 

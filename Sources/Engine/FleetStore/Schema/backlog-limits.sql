@@ -218,7 +218,7 @@ begin
         window line as (order by b.round, s.number)
     ) b
     where place <= room and coalesce(units_before <= credit, true);
-    update gaia.backlog set state = 'ready' where key = any (released.keys) and subsystem = wait.subsystem;
+    update gaia.backlog set state = 'ready', ready_at = now() where key = any (released.keys) and subsystem = wait.subsystem;
     wait.paid_until := moment + least(coalesce((released.units - credit) / rule.rate, 0), 86400) * interval '1 second';
     update gaia.limit_wait set opens_at = wait.paid_until, paid_until = wait.paid_until, last_subject = released.last_subject
     where name = wait.name and subsystem || '' = wait.subsystem;

@@ -110,7 +110,7 @@ begin
             where group_name = g.name and subsystem = the_subsystem and state not in ('new', 'behind', 'replaced')
             offset 0));
     update gaia.backlog b
-    set (state, is_replaceable) = (
+    set ready_at = now(), (state, is_replaceable) = (
         select case when has_failed then 'blocked' when b.not_before > clock_timestamp() then 'away' else 'ready' end,
             b.is_replaceable and not has_failed
         from (
@@ -171,20 +171,22 @@ begin
         from unnest(keys) with ordinality as n (key, number)
         cross join lateral (
             select subsystem, key, type, subject, gaia.backlog_priority(j) as priority, group_name, state,
+                least(now(), case when state = 'queued' and claimed_at is null and replayed_at is null then nullif(queued_at, '-infinity') end)
+                    as ready_at,
                 debounce is not null and claimed_at is null as is_replaceable, gaia.run_cancel_reason(run, is_cleanup) as run_reason
             from gaia.job j
             where subsystem = the_subsystem and key = n.key and gaia.is_takeable(j)
             for no key update skip locked
         ) j
     ), entered as (
-        insert into gaia.backlog as b (subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable)
+        insert into gaia.backlog as b (subsystem, key, type, subject, priority, group_name, state, position, turn, is_replaceable, ready_at)
         select subsystem, key, type, coalesce(subject, ''), priority, group_name,
-            case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable
+            case when group_name is null then 'ready' else 'behind' end, place, place, is_replaceable, ready_at
         from (
             select *, nextval('gaia.backlog_position') as place from takeable where not is_cancelled or state = 'running' order by number
         ) placed
         on conflict on constraint backlog_pkey do update
-        set state = case b.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority,
+        set state = case b.state when 'new' then excluded.state else 'ready' end, priority = excluded.priority, ready_at = now(),
             is_replaceable = b.state = 'new' and excluded.is_replaceable
         where b.state in ('new', 'blocked') or b.state = 'away' and b.not_before is null
         returning b.key, b.group_name, b.state, b.is_replaceable
@@ -304,7 +306,7 @@ begin
         set state = s.becomes, priority = s.new_priority, not_before = case when s.becomes = 'away' and s.is_due then now() + pause end,
             worker = case s.becomes when 'taken' then s.owner end, epoch = case s.becomes when 'taken' then s.owner_epoch end,
             request = case s.becomes when 'taken' then '' end, taken_at = case s.becomes when 'taken' then s.taken_at end,
-            is_replaceable = false
+            is_replaceable = false, ready_at = now()
         from seen s
         where b.ctid = s.row_id and s.becomes <> 'deleted'
           and (s.becomes <> s.state or s.becomes = 'taken' and (s.worker, s.epoch) <> (s.owner, s.owner_epoch))

@@ -294,7 +294,6 @@ begin
     elsif gaia.cron_enqueue(c, the_key) then
         outcome := 'scheduled';
         update gaia.cron set last_at = now() where name = c.name;
-        perform pg_notify('gaia_scheduled_job', '');
     else
         outcome := 'conflict';
     end if;

@@ -288,7 +288,6 @@ begin
     )
     update gaia.discarded_job d set message = '(erased)', host = '', fingerprint = gaia.fingerprint(d.type, d.code, '', '(erased)')
     from erased e where d.subsystem = e.subsystem and d.key = e.key and e.state = 'discarded';
-    perform pg_notify('gaia_scheduled_job', ''), pg_notify('gaia_control', '');
     return coalesce(cardinality(keys), 0);
 end $$;
 

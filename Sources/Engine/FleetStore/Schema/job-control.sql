@@ -137,9 +137,6 @@ begin
         delay := case when has_ended then '0' else delay end;
         insert into gaia.scheduled_job (subsystem, key, due_at, reason)
         values (the_subsystem, key, now() + delay, case when has_ended then 'answer' else 'scheduled' end);
-        if delay = interval '0' then
-            perform pg_notify('gaia_scheduled_job', '');
-        end if;
         return 'scheduled';
     end if;
     begin
@@ -178,8 +175,6 @@ begin
     insert into gaia.cancellation (subsystem, key, reason) values (the_subsystem, the_key, left(the_reason, 500))
     on conflict (subsystem, key) do nothing;
     if found_state is null or found_state = 'running' then
-        -- Also if there is no such job yet: a statement that does not see this request may be claiming it right now.
-        perform pg_notify('gaia_control', '');
         return case when found_state is null then 'noted' else 'requested' end;
     end if;
     update gaia.job
@@ -191,9 +186,6 @@ begin
     where subsystem = the_subsystem and key = the_key;
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'answer')
     on conflict (subsystem, key) do update set due_at = now(), reason = 'answer', worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
-    -- A repeat of the job may wait in a paused queue.
-    perform pg_notify('gaia_control', '');
     return 'cancelled';
 end $$;
 
@@ -242,7 +234,6 @@ begin
         select case when finished_at is null then 'scheduled' else 'answer' end from gaia.job where subsystem = n.subsystem and key = n.key)
     from unnest(subsystems, keys) with ordinality n (subsystem, key, number)
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
 end $$;
 
 -- Runs a discarded job again. A job in any other state is not changed, so that no effect is repeated. Its recorded steps are kept. With

@@ -380,11 +380,12 @@ revoke execute on function gaia.note_subsystems from public;
 -- follows the same rule. This function and the next two run with the owner's rights, since a role that can enqueue need not read
 -- these tables.
 create or replace function gaia.takes(the_type text) returns boolean
-language sql stable security definer set search_path = pg_catalog, pg_temp as $$
-    select exists (select from gaia.job_type t where t.name = the_type)
+language plpgsql stable security definer set search_path = pg_catalog, pg_temp as $$
+begin
+    return exists (select from gaia.job_type t where t.name = the_type)
         or exists (select from gaia.known_subsystem s where s.name = split_part(the_type, '.', 1))
-        and not exists (select from gaia.job_type t where split_part(t.name, '.', 1) = split_part(the_type, '.', 1))
-$$;
+        and not exists (select from gaia.job_type t where split_part(t.name, '.', 1) = split_part(the_type, '.', 1));
+end $$;
 
 -- Whether a subsystem is in the mode 'fair'.
 create or replace function gaia.is_fair(the_subsystem text) returns boolean
@@ -448,7 +449,6 @@ begin
     select subsystem, key, now(), case when finished_at is null then 'scheduled' else 'answer' end
     from gaia.job where subsystem = the_subsystem and key = the_key
     on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
 end $$;
 revoke execute on function gaia.publish_now from public;
 
@@ -459,12 +459,3 @@ create or replace recursive view gaia.job_subsystem (name) as
     select j.subsystem
     from job_subsystem s
     cross join lateral (select subsystem from gaia.job where subsystem > s.name order by subsystem limit 1) j;
-
-create or replace function gaia.notify_outbox() returns trigger language plpgsql as $$
-begin
-    perform pg_notify('gaia_outbox', '');
-    return null;
-end
-$$;
-
-create or replace trigger notify after insert on gaia.outbox for each statement execute function gaia.notify_outbox();

@@ -48,7 +48,7 @@ begin
     keys := array(
         select key from gaia.backlog where subsystem = the_subsystem and state = 'away' and not_before <= moment
         order by not_before limit 1000);
-    update gaia.backlog set state = 'ready', not_before = null where key = any (keys) and subsystem = the_subsystem;
+    update gaia.backlog set state = 'ready', ready_at = not_before, not_before = null where key = any (keys) and subsystem = the_subsystem;
     perform gaia.open_lanes(clock, keys || array(
         select unnest(gaia.release_limited(w))
         from (select w from gaia.limit_wait w where subsystem = the_subsystem and opens_at <= moment order by opens_at limit 50) due));

@@ -15,7 +15,6 @@ begin
     if not found then
         return false;
     end if;
-    perform pg_notify('gaia_wake', '');
     return true;
 end $$;
 
@@ -25,9 +24,6 @@ language plpgsql as $$
 begin
     insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
     select the_subsystem, the_key, * from unnest(subsystems[:1000], keys[:1000]);
-    if found then
-        perform pg_notify('gaia_wake', '');
-    end if;
 end $$;
 
 create or replace function gaia.wake_workflow() returns trigger
@@ -225,9 +221,6 @@ begin
         returning 1
     )
     select (select count(*) from part), (select count(*) from woken) into visited, outdated;
-    if outdated > 0 then
-        perform pg_notify('gaia_wake', '');
-    end if;
     return outdated = 0 and visited is distinct from rows_max;
 end $$;
 
@@ -270,7 +263,6 @@ begin
     -- A parked repeat may have added the row.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, release_at, 'scheduled')
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'scheduled', worker = null, epoch = null;
-    perform pg_notify('gaia_scheduled_job', '');
     return true;
 end $$;
 
@@ -322,7 +314,6 @@ begin
             insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key) select * from resumed;
             if found then
                 has_changed := true;
-                perform pg_notify('gaia_wake', '');
             end if;
         end if;
         continue when (edge.verdict, edge.progress) = (edge.old_state, edge.old_progress);

@@ -158,8 +158,6 @@ begin
     returning r.* into request;
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
     is_known := exists (select from gaia.job j where j.run = run);
-    -- Jobs of the run may wait in a paused queue.
-    perform pg_notify('gaia_control', '');
 end $$;
 
 -- Lets locked jobs wait again for the upstream jobs that they have not seen end, or that may run again. A job that runs only on failure is

@@ -56,9 +56,6 @@ begin
         worker = case j.becomes when 'recheck' then j.worker end, epoch = case j.becomes when 'recheck' then j.epoch end
     from judged j
     where a.ctid = j.row_id and j.becomes <> 'done';
-    if found then
-        perform pg_notify('gaia_scheduled_job', '');
-    end if;
     return cardinality(admitted);
 end $$;
 

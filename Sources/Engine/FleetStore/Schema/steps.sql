@@ -28,7 +28,6 @@ create or replace function gaia.wake_later(the_subsystem text, the_key text) ret
 language plpgsql as $$
 begin
     insert into gaia.wake (subsystem, key) values (the_subsystem, the_key);
-    perform pg_notify('gaia_wake', '');
 end $$;
 
 -- Ends those waits of a locked job that are over, or only the named one. A signal goes only to a wait that the last attempt has
@@ -137,7 +136,7 @@ begin
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, due, 'retry')
     on conflict (subsystem, key) do update set due_at = due, reason = 'retry', worker = null, epoch = null;
     -- The leader finds later times by itself.
-    if due < now() + interval '1 minute' then
+    if due > now() and due < now() + interval '1 minute' then
         perform pg_notify('gaia_scheduled_job', '');
     end if;
 end $$;
@@ -177,6 +176,8 @@ declare
     woken record;
 begin
     followed := 0;
+    -- `has_more` tells of new rows. With a notification, a row that fails would be tried again without a pause.
+    perform set_config('gaia.notified_gaia_wake', 'on', true);
     for woken in
         with gone as (
             delete from gaia.wake

@@ -530,6 +530,18 @@ create table gaia.pause (
     since timestamptz not null default now()
 );
 
+-- What the leader has last seen in the queues of a subsystem, unless they were empty. See gaia.measure_demand.
+create table gaia.queue_wait (
+    subsystem text primary key,
+    -- Since when the oldest message has waited.
+    since timestamptz not null,
+    messages bigint not null,
+    -- The jobs that the workers had reported then.
+    held bigint not null,
+    -- When it first saw fewer of both together.
+    fell_at timestamptz
+);
+
 -- How far each job queue was compared with the ledger. See `QueueComparison`.
 create table gaia.queue (
     subsystem text not null,
@@ -831,6 +843,8 @@ create table gaia.backlog (
     -- The order in its lane. Debounced jobs that replace each other share the position and the time of the first.
     turn bigint not null,
     since timestamptz not null default now(),
+    -- When it last became 'ready', or when its message was published.
+    ready_at timestamptz not null default now(),
     -- It is debounced, and no worker has taken it yet.
     is_replaceable boolean not null default false,
     -- Set when the job that ran in its place has ended.

@@ -114,6 +114,12 @@ package struct Intake: Sendable {
         return loads
     }
 
+    /// How long the oldest message of a subsystem has waited for a slot, here and in its queue.
+    func longestWait(of subsystem: String, at now: ContinuousClock.Instant) -> Duration? {
+        guard let lane = lanes[subsystem] else { return nil }
+        return (lane.urgent + lane.normal).map { $0.delivered.duration(to: now) + ($0.queued ?? .zero) }.max()
+    }
+
     /// Since when the oldest delivery has waited although a slot is free for it; nil if there is none.
     package var claimableSince: ContinuousClock.Instant? {
         lanes.values.filter { $0.free > 0 }.flatMap { [$0.picked.first, $0.urgent.first, $0.normal.first] }

@@ -1,0 +1,81 @@
+import AMQPClient
+import FleetBroker
+import FleetStore
+import Logging
+
+/// While this dispatcher leads, measures the ``Demand`` of each subsystem for autoscalers. It is no ``Duty``, because it keeps a
+/// connection to the broker between its rounds.
+struct DemandService: Sendable {
+    let store: FleetStore
+    let amqp: AMQPConfiguration
+    let record: LeadershipRecord
+    let logger: Logger
+
+    static let interval: Duration = .seconds(2)
+    /// The least pause after a round, as a multiple of its time in the database. So it uses at most a tenth of one connection.
+    static let idleFactor = 9
+
+    private var leads: Bool { !Task.isCancelled && record.now.term != nil }
+
+    /// Runs until the task is cancelled.
+    func run() async {
+        var amqp = self.amqp
+        amqp.connectionName = "gaia demand"
+        // A silent broker holds up a round, and the shutdown, for this long.
+        amqp.stallTimeout = min(amqp.stallTimeout, amqp.connectTimeout)
+        // Cancellation ends a sleep and then the loop.
+        while !Task.isCancelled {
+            try? await Task.sleep(for: Self.interval)
+            guard leads else { continue }
+            do {
+                try await AMQPSession.withConnection(amqp) { session in
+                    while leads { if let failure = await round(session) { throw failure } }
+                }
+            } catch {
+                failed(error)
+                _ = await round(nil)
+            }
+        }
+    }
+
+    private func failed(_ error: any Error) {
+        guard leads else { return }
+        if record.now.duties["demand"]?.error == nil { logger.warning("demand: \(error)") }
+        record.failed("demand", .zero, "\(error)")
+    }
+
+    /// Measures and pauses. What cannot be measured is not reported, because an old value or a 0 would mislead an autoscaler.
+    ///
+    /// - Returns: the broker's error.
+    private func round(_ session: AMQPSession?) async -> AMQPError? {
+        var demands: [Demand] = []
+        var took = Duration.zero
+        do {
+            for subsystem in try await store.knownSubsystems() {
+                let queued = try await session?.queued(subsystem)
+                let began = ContinuousClock.now
+                if let demand = try await store.demand(of: subsystem, queued: queued) { demands.append(demand) }
+                took += .now - began
+            }
+            if session != nil { record.done("demand", took) }
+        } catch let error as AMQPError {
+            return error
+        } catch {
+            failed(error)
+        }
+        record.measured(demands)
+        try? await Task.sleep(for: min(max(Self.interval, took * Self.idleFactor), .seconds(30)))
+        return nil
+    }
+}
+
+extension AMQPSession {
+    fileprivate func queued(_ subsystem: String) async throws -> (messages: Int, consumers: Int) {
+        var sum = (messages: 0, consumers: 0)
+        for queue in [FleetBroker.jobsQueue(subsystem), FleetBroker.urgentQueue(subsystem)] {
+            guard let status = try await queueStatus(queue) else { continue }
+            sum = (sum.messages + status.messages, sum.consumers + status.consumers)
+        }
+        return sum
+    }
+}

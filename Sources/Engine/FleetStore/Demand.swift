@@ -1,0 +1,33 @@
+import PostgresClient
+
+/// How much work a subsystem has for workers.
+package struct Demand: Sendable {
+    package let subsystem: String
+    /// The jobs that a free worker could start now, and those that run.
+    package let ready, running: Int
+    /// How long the oldest ready job has waited; 0 if there is none.
+    package let oldestSeconds: Double
+
+    /// Counts stop here.
+    package static let countMax = 100_000
+}
+
+extension FleetStore {
+    /// The subsystems whose queues were declared.
+    package func knownSubsystems() async throws -> [String] {
+        try await pool.execute(SQL.knownSubsystems, []).map { try $0.get(0, as: String.self) }
+    }
+
+    /// - Parameter queued: the sum of the subsystem's queues; nil if the broker does not answer.
+    /// - Returns: nil if it is not known without the broker.
+    package func demand(of subsystem: String, queued: (messages: Int, consumers: Int)?) async throws -> Demand? {
+        let values: [PostgresValue] = [
+            .text(subsystem), queued.map { .int64(Int64($0.messages)) } ?? .null,
+            queued.map { .int64(Int64($0.consumers)) } ?? .null, .int32(Int32(Demand.countMax)),
+        ]
+        return try await pool.execute(SQL.measureDemand, values).first.map { row in
+            Demand(
+                subsystem: subsystem, ready: try row.get(0), running: try row.get(1), oldestSeconds: try row.get(2))
+        }
+    }
+}

@@ -1,0 +1,53 @@
+-- Tells the leader and the workers that a transaction has left work for them.
+--
+-- A transaction that calls NOTIFY holds a lock of the whole server while it commits. So such commits wait for the disk one by one.
+-- Therefore, of the transactions that commit at the same time, only two notify a channel:
+--
+--   the first     with an empty payload
+--   the second    with 'more': others may follow in silence, so the listener looks again, at growing intervals
+--   the others    not at all
+--
+-- The triggers are deferred to the commit, so a transaction that stays open or rolls back silences nobody. Nothing is kept in the
+-- session, so it works behind a pooler. If the second one fails in its commit, the listener's poll finds the others.
+
+-- The argument is the channel. The bytes of the lock classes spell "GAN1" and "GAN2".
+create or replace function gaia.notify_at_commit() returns trigger
+language plpgsql as $$
+declare
+    flag constant text := 'gaia.notified_' || tg_argv[0];
+    place integer;
+begin
+    if current_setting(flag, true) = 'on' then
+        return null;
+    end if;
+    -- The locks change every quarter of a second, because `set constraints all immediate` can take one long before the commit.
+    place := hashtext(flag || set_config(flag, 'on', true)) # hashfloat8(floor(date_part('epoch', clock_timestamp()) * 4));
+    if pg_try_advisory_xact_lock(1195462193, place) then
+        perform pg_notify(tg_argv[0], '');
+    elsif pg_try_advisory_xact_lock(1195462194, place) then
+        perform pg_notify(tg_argv[0], 'more');
+    end if;
+    return null;
+end $$;
+
+-- PostgreSQL cannot replace a deferred trigger.
+drop trigger if exists notify on gaia.scheduled_job;
+create constraint trigger notify after insert or update of due_at on gaia.scheduled_job initially deferred
+for each row when (new.due_at <= now()) execute function gaia.notify_at_commit('gaia_scheduled_job');
+
+drop trigger if exists notify on gaia.wake;
+create constraint trigger notify after insert on gaia.wake initially deferred
+for each row execute function gaia.notify_at_commit('gaia_wake');
+
+drop trigger if exists notify on gaia.outbox;
+create constraint trigger notify after insert on gaia.outbox initially deferred
+for each row execute function gaia.notify_at_commit('gaia_outbox');
+
+-- Also if the job does not run: a worker may be claiming it right now, or its message may wait in a paused queue.
+drop trigger if exists notify on gaia.cancellation;
+create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
+for each row execute function gaia.notify_at_commit('gaia_control');
+
+drop trigger if exists notify on gaia.run_cancellation;
+create constraint trigger notify after insert or update of includes_cleanup on gaia.run_cancellation initially deferred
+for each row execute function gaia.notify_at_commit('gaia_control');
