@@ -31,7 +31,7 @@ extension Worker {
                         if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
                     case .message(lockChannel, _): self.locks.handle(notification)
-                    case .message: wakeUp.notify()
+                    case .message(_, let payload): wakeUp.notify(repeating: payload == FleetStore.morePayload)
                     // Notifications may have been missed.
                     case .reconnected, .lagged:
                         self.locks.handle(notification)
@@ -97,7 +97,8 @@ extension Worker {
                 WorkerLoad.Subsystem(
                     name: name, busy: load.busy, slots: slots[name] ?? 0, waiting: load.waiting,
                     notices: notices[name] ?? [], holdings: holdings[name], counters: jobMetrics.counters(of: name),
-                    stalledSeconds: stall.map { Int($0 / .seconds(1)) })
+                    stalledSeconds: stall.map { Int($0 / .seconds(1)) },
+                    waited: state.withLock { $0.core?.intake.longestWait(of: name, at: .now) })
             })
     }
 
