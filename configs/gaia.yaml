@@ -101,12 +101,16 @@ dispatcher:
   # How long a worker may be without its advisory lock before its jobs go to others.
   grace_ms: 1000
 
-# How long finished jobs are kept. Until then a repeat with the same key gets the stored result.
+# How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
 retention:
   # Succeeded or cancelled jobs.
   succeeded_hours: 168
   # Discarded jobs.
   discarded_hours: 720
+  # Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.
+  details_hours: 876000
+  # Other times for some types or subsystems.
+  # types: [mail.send.v1 details=10m succeeded=1d, api discarded=7d]
 
 # The HTTP API, which gaia web serves (docs/http.md).
 http:

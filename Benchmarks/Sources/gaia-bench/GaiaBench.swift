@@ -18,6 +18,7 @@ struct GaiaBench: Program {
             LatencyBench.self,
             EnqueueBench.self,
             IdleBench.self,
+            SoakBench.self,
             WorkflowBench.self,
             StepsBench.self,
             LimitsBench.self,

@@ -60,6 +60,7 @@ struct BenchmarkTests {
             "latency --only relay rescue failover --rounds 2",
             ["from enqueue by SQL to claim", "from worker's kill to next claim", "from leader's kill to publish"]
         ),
+        ("soak --seconds 1 --rate 10", ["all tables", "all indexes", "backlog with indexes"]),
         ("idle --seconds 2", ["leader: memory", "standby: memory", "worker: memory"]),
         (
             "enqueue --jobs 2000 --rounds 1 --batch 100",

@@ -14,7 +14,7 @@ public struct JobHandle<Parameters: JobParameters>: Sendable {
 
     /// Waits until the job has ended, and returns its output as JSON. A timeout or a cancelled task ends only the wait, not the job.
     ///
-    /// - Throws: ``FleetClientError`` if the job did not succeed or the time is over; `CancellationError`.
+    /// - Throws: ``FleetClientError`` if the job did not succeed, its output is removed, or the time is over; `CancellationError`.
     @discardableResult
     public func output(within limit: Duration) async throws -> RawJSON {
         guard let body = try await result(limit) else { throw FleetClientError.timedOut(identity) }
@@ -56,6 +56,8 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
     case rejected(JobIdentity, reason: String, message: String)
     /// The job has ended as `discarded`, `cancelled` or `indeterminate`. Code and message are those of its last error.
     case failed(JobIdentity, JobState, code: String, message: String)
+    /// The job has succeeded earlier, and retention has removed its output. It does not run again.
+    case outputRemoved(JobIdentity)
     /// The result did not arrive in time. The job continues.
     case timedOut(JobIdentity)
     /// The result arrived, but it cannot be decoded.
@@ -70,6 +72,8 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
                 + (reasons.min { $0.key < $1.key }.map { ". \($0.key): \($0.value)" } ?? "")
         case .rejected(let job, let reason, let message): "\(job) was rejected (\(reason)): \(message)"
         case .failed(let job, let state, let code, let message): "\(job) is \(state.rawValue): \(code): \(message)"
+        case .outputRemoved(let job):
+            "\(job) has succeeded, but retention has removed its output; to run it again, use another key"
         case .timedOut(let job):
             "no result for \(job) in time; the job continues; to see what it is waiting for: gaia job explain \(job.key)"
         case .unreadable(let job, let reason):
@@ -98,6 +102,7 @@ package struct ResultMessage: Sendable {
     package var output: RawJSON {
         get throws {
             let state = JobState(rawValue: outcome)
+            if data["details_removed"] != nil { throw FleetClientError.outputRemoved(identity) }
             if state == .succeeded { return data["output"] ?? RawJSON(unchecked: "null") }
             let (code, message) = (data["error"]?["code"]?.string ?? "", data["error"]?["message"]?.string ?? "")
             guard let state else { throw FleetClientError.rejected(identity, reason: code, message: message) }

@@ -59,7 +59,8 @@ package struct DispatcherSettings: SettingGroup {
     package init() {}
 
     package static let sections = [
-        "retention": "How long finished jobs are kept. Until then a repeat with the same key gets the stored result."
+        "retention":
+            "How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md)."
     ]
 
     package static let settings: [Setting<DispatcherSettings>] = [
@@ -68,7 +69,17 @@ package struct DispatcherSettings: SettingGroup {
         .duration(
             "dispatcher.grace_ms", \.grace, 0...60_000,
             "How long a worker may be without its advisory lock before its jobs go to others."),
-        .number("retention.succeeded_hours", \.retention.succeededHours, 1...876_000, "Succeeded or cancelled jobs."),
-        .number("retention.discarded_hours", \.retention.discardedHours, 1...876_000, "Discarded jobs."),
+        .number(
+            "retention.succeeded_hours", \.retention.succeededHours, 1...Retention.hoursMax,
+            "Succeeded or cancelled jobs."),
+        .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs."),
+        .number(
+            "retention.details_hours", \.retention.detailsHours, 1...Retention.hoursMax,
+            "Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job."),
+        .value(
+            "retention.types", \.retention.rules, .list,
+            example: "[mail.send.v1 details=10m succeeded=1d, api discarded=7d]",
+            "Other times for some types or subsystems."
+        ) { try Retention.rules(parsing: $0) },
     ]
 }

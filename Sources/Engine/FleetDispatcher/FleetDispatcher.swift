@@ -18,7 +18,7 @@
 ///                                ├─ ResultDuty     result that no worker publishes ──▶ gaia.results, reply_to, gaia.events
 ///                                ├─ WakeDuty       job whose signal, child or upstream job has come ──▶ due
 ///                                ├─ WorkflowDuty   job whose upstream jobs have ended ──▶ due, blocked or cancelled
-///                                ├─ RetainDuty     finished long ago ──▶ deleted, some pages of the table at a time
+///                                ├─ RetainDuty     finished long ago ──▶ details removed, later deleted
 ///                                └─ MeasureDuty    the state of the fleet ──▶ metrics
 /// ```
 ///

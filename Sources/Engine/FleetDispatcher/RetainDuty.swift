@@ -3,22 +3,19 @@ import FleetStore
 import Logging
 import Synchronization
 
-/// Deletes old finished jobs. It scans the job table, some pages at a time, and pauses after each full scan. An index on the time
-/// of completion would be simpler, but would cost every job a write.
+/// Deletes old finished jobs, or removes their details. Types take turns, so one with many old jobs does not hold up the others.
 final class RetainDuty: Duty {
     private let store: FleetStore
     private let retention: Retention
     private let record: LeadershipRecord
     private let logger: Logger
-    private let nextPage = Mutex<Int64>(0)
+    private let hasCheckedRules = Atomic(false)
     let wakeUp = AsyncSignal()
 
-    /// Pages per step. That is about five thousand jobs of average size.
-    static let pagesPerStep: Int64 = 256
-    /// The pause between steps, so that the scan uses only a small part of the database's capacity.
-    static let stepPause: Duration = .milliseconds(200)
-    /// The pause between full scans.
-    static let roundPause: Duration = .seconds(60)
+    /// The pause between two batches of other rows than jobs.
+    private static let stepPause: Duration = .milliseconds(200)
+    /// The longest pause between rounds. A round also ends after about this time, so that all types get their next turn.
+    private static let roundTime: Duration = .seconds(60)
 
     init(store: FleetStore, retention: Retention, record: LeadershipRecord, logger: Logger) {
         self.store = store
@@ -30,27 +27,49 @@ final class RetainDuty: Duty {
     var name: String { "retain" }
 
     func round(term: Int64) async throws -> Duration {
-        let first = nextPage.withLock { $0 }
-        let next = first + Self.pagesPerStep
-        let removed: Int
-        let pages: Int64
-        do {
-            (removed, pages) = try await store.retain(pages: first..<next, retention, term: term)
-        } catch {
-            // Skip these pages, so that an error in them does not block the rest of the table.
-            nextPage.withLock { $0 = next }
-            throw error
-        }
-        record.count(.removed, removed)
-        if removed > 0 { logger.debug("retain: \(removed) finished jobs deleted") }
-        if next < pages {
-            nextPage.withLock { $0 = next }
-            return Self.stepPause
-        }
-        nextPage.withLock { $0 = 0 }
+        try await checkRules()
+        let end = ContinuousClock.now + Self.roundTime
+        var ranges = try await store.retentionRanges()
+        var failure: (any Error)?
+        repeat {
+            var rests: [RetentionRange] = []
+            for range in ranges {
+                let begin = ContinuousClock.now
+                do {
+                    let (deleted, rest) = try await store.retain(range, retention, term: term)
+                    record.count(.removed, deleted)
+                    if let rest { rests.append(rest) }
+                } catch {
+                    // An error in the jobs of one type must not block the others.
+                    failure = error
+                }
+                // So retention uses at most half of one connection's time.
+                try await Task.sleep(for: begin.duration(to: .now))
+            }
+            ranges = rests
+        } while !ranges.isEmpty && ContinuousClock.now < end
         _ = try await store.retainRest(retention, term: term)
         while try await store.retainSignals(retention, term: term) { try await Task.sleep(for: Self.stepPause) }
         while try await store.retainHistory(term: term) { try await Task.sleep(for: Self.stepPause) }
-        return Self.roundPause
+        if let failure { throw failure }
+        guard ranges.isEmpty else { return Self.stepPause }
+        return retention.rules.values.flatMap { $0.values }.reduce(Self.roundTime) { min($0, $1 / 4) }
+    }
+
+    /// Only warns, because a rule can be older than the first worker of its type.
+    private func checkRules() async throws {
+        if retention.rules.isEmpty || hasCheckedRules.load(ordering: .relaxed) { return }
+        let known = try await store.knownTypes()
+        for (name, times) in retention.rules {
+            if !((try? JobType(validating: name)).map(known.accepts) ?? known.subsystems.contains(name)) {
+                logger.warning(
+                    "retention.types names \(name), which the fleet does not know yet; compare it with: gaia types")
+            }
+            if let details = times[.details], details > retention.time(of: .succeeded, for: name) {
+                logger.warning(
+                    "retention.types: the details of \(name) cannot stay longer than its jobs; set 'succeeded' too")
+            }
+        }
+        hasCheckedRules.store(true, ordering: .relaxed)
     }
 }

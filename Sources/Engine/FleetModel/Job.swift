@@ -99,6 +99,8 @@ package struct JobResult: Sendable, Equatable {
     package let output: String?
     /// The last error as JSON text. Nil if the job succeeded.
     package let error: String?
+    /// The job has succeeded, and retention has removed its output. A handler that returns nothing has the output `null`.
+    package var isOutputRemoved: Bool
 
     package init(
         identity: JobIdentity, type: String, state: JobState, attempt: Int, finishedAt: String, output: String?,
@@ -111,6 +113,7 @@ package struct JobResult: Sendable, Equatable {
         self.finishedAt = finishedAt
         self.output = output
         self.error = error
+        isOutputRemoved = state == .succeeded && output == nil
     }
 
     /// `SUBSYSTEM/KEY/STATE`. A job can end in any state but `succeeded` more than once, because an operator can run it again.
@@ -134,6 +137,7 @@ package struct JobResult: Sendable, Equatable {
             json.member("state", state.rawValue)
             json.member("attempt", attempt)
             if let output { json.member("output", json: output) }
+            if isOutputRemoved { json.member("details_removed", json: "true") }
             if let error { json.member("error", json: error) }
         }
     }

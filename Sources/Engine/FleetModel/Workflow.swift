@@ -108,7 +108,7 @@ public struct UpstreamResult: Sendable, Equatable {
     /// Its state now. Without `always` or `onFailure` it is `succeeded`. A dead-lettered job is `discarded`, and a blocked one is
     /// `scheduled`. Nil if the ledger does not have the job.
     public let state: JobState?
-    /// Nil unless the job succeeded.
+    /// Nil unless the job succeeded. Also nil if retention had removed it before the running job was enqueued.
     public let output: RawJSON?
     /// Its last error, if it has ended without success. The kind is `unsafe` for an indeterminate job, and otherwise `permanent`.
     public let error: JobFailure?
@@ -125,8 +125,11 @@ public struct UpstreamResult: Sendable, Equatable {
 
     /// Decodes the output.
     ///
-    /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output has another form.
+    /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output is removed or has another form.
     public func output<Output: Decodable>(as type: Output.Type) throws(WorkflowError) -> Output {
+        if state == .succeeded, output == nil {
+            throw .invalid("retention has removed the output of \(job); keep the details of its type longer")
+        }
         guard let output else { throw .invalid("\(job) has not succeeded, so it has no output; check its state first") }
         do { return try PayloadCoding.decode(type, from: Array(output.text.utf8)) } catch {
             throw .invalid("the output of \(job) is not a valid \(type): \(error)")

@@ -45,6 +45,8 @@ package struct JobRecord: Sendable {
     package let traceparent: String?
     /// One of ``JobFilter/waits`` if the job waits for other jobs or in a step. Its state is then `scheduled`.
     package let wait: String?
+    /// Retention has removed its payload, output, steps and log.
+    package let areDetailsRemoved: Bool
     package var summary = StepSummary()
 }
 
@@ -128,7 +130,8 @@ extension FleetStore {
                 backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
                 priority: Int(try row.get("priority", as: Int16.self)), group: try JobGroup(row),
                 replacedBy: try row.get("replaced_by"), run: try row.get("run"),
-                traceparent: try row.get("traceparent"), wait: try row.get("wait"))
+                traceparent: try row.get("traceparent"), wait: try row.get("wait"),
+                areDetailsRemoved: try row.get("details_removed"))
         }
         for (index, row) in rows.enumerated() where try row.get("has_steps_or_signals", as: Bool.self) {
             records[index].summary = try await stepSummary(of: records[index].identity)

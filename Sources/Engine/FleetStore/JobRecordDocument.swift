@@ -29,7 +29,11 @@ extension JobRecord {
         add("started_at", startedAt)
         add("claimed_at", claimedAt)
         add("finished_at", finishedAt)
-        json.member("payload", json: payload)
+        if areDetailsRemoved {
+            json.member("details_removed", json: "true")
+        } else {
+            json.member("payload", json: payload)
+        }
         if let output { json.member("output", json: output) }
         json.member("errors", json: errors)
         if let progress { json.member("progress", json: progress) }

@@ -6,7 +6,7 @@ struct ExistingJob: Sendable {
     let state: JobState
     /// Whether its type and the content of its payload are the same.
     let isSame: Bool
-    /// Its payload, if the text differs.
+    /// Its payload, if the text differs. Empty if retention has removed it, and the content differs.
     let payload: String?
     /// Whether its key is free because it was discarded before any worker claimed it.
     let isFree: Bool

@@ -1,37 +1,107 @@
+import FleetModel
 import PostgresClient
 
-/// How long finished jobs are kept. During that time a repeat with the same key gets the stored result. Afterwards it is a new
-/// job.
+/// How long finished jobs are kept. During that time a repeat with the same key runs nothing. Afterwards it is a new job.
 package struct Retention: Sendable, Equatable {
-    /// Jobs that succeeded or were cancelled.
+    /// The values of `gaia.job.kept_as`.
+    package enum Part: String, Sendable {
+        /// The payload, output, steps and log of a job that cannot run again.
+        case details
+        /// Jobs that succeeded or were cancelled.
+        case succeeded
+        /// Discarded jobs. Operators may want to look at them.
+        case discarded
+    }
+
+    package static let hoursMax = 876_000
+
     package var succeededHours: Int
-    /// Discarded jobs. Operators may want to look at them.
     package var discardedHours: Int
+    package var detailsHours = hoursMax
+    /// Other times, by type or subsystem.
+    package var rules: [String: [Part: Duration]] = [:]
 
     package init(succeededHours: Int = 7 * 24, discardedHours: Int = 30 * 24) {
         self.succeededHours = succeededHours
         self.discardedHours = discardedHours
     }
 
+    /// Reads a list of rules such as `mail.send.v1 details=10m succeeded=1d`.
+    package static func rules(parsing text: String) throws -> [String: [Part: Duration]] {
+        var rules: [String: [Part: Duration]] = [:]
+        for entry in SettingDescription.parts(of: text) {
+            let words = entry.split(separator: " ").map(String.init)
+            guard words.count > 1, JobType.isSubsystem(words[0]) || (try? JobType(validating: words[0])) != nil else {
+                throw InvalidSetting(
+                    "write a type or a subsystem and its times, as in 'mail.send.v1 details=10m succeeded=1d'")
+            }
+            for word in words.dropFirst() {
+                let pair = word.split(separator: "=").map(String.init)
+                guard pair.count == 2, let part = Part(rawValue: pair[0]), let time = Backoff.duration(pair[1]),
+                    time >= .minutes(1), time <= .hours(hoursMax)
+                else {
+                    throw InvalidSetting(
+                        "'\(word)' must be details=, succeeded= or discarded= with a time from 1m to \(hoursMax / 24)d")
+                }
+                guard rules[words[0], default: [:]].updateValue(time, forKey: part) == nil else {
+                    throw InvalidSetting("\(words[0]) has '\(pair[0])' twice; remove one")
+                }
+            }
+            if let details = rules[words[0]]?[.details], let key = rules[words[0]]?[.succeeded], details > key {
+                throw InvalidSetting("the details of \(words[0]) cannot stay longer than its jobs; raise 'succeeded'")
+            }
+        }
+        return rules
+    }
+
+    /// The rule of a type goes before that of its subsystem.
+    package func time(of part: Part, for type: String) -> Duration {
+        let own = rules[type]?[part] ?? rules[String(type.prefix { $0 != "." })]?[part]
+        switch part {
+        case .details: return min(own ?? .hours(detailsHours), time(of: .succeeded, for: type))
+        case .succeeded: return own ?? .hours(succeededHours)
+        case .discarded: return own ?? .hours(discardedHours)
+        }
+    }
+
     /// Rows that belong to no job, such as a signal whose job has not come.
     fileprivate var otherHours: PostgresValue { .int32(Int32(max(succeededHours, 7 * 24))) }
 }
 
+/// The jobs of one type to which the same time applies, from some moment on.
+package struct RetentionRange: Sendable {
+    fileprivate let type: String
+    fileprivate let part: Retention.Part
+    fileprivate let start: PostgresTimestamp
+}
+
 extension FleetStore {
-    /// Deletes old jobs from a part of the job table. Indeterminate jobs stay until an operator resolves them.
+    package func retentionRanges() async throws -> [RetentionRange] {
+        try await pool.execute(SQL.retainRanges).map { row in
+            let name: String = try row.get(1)
+            guard let part = Retention.Part(rawValue: name) else { throw UnknownState(name: name) }
+            return try RetentionRange(type: row.get(0), part: part, start: row.get(2))
+        }
+    }
+
+    /// Deletes some old jobs, or removes their details. Indeterminate jobs stay until an operator resolves them.
     ///
-    /// - Returns: how many jobs were deleted, and how many pages the table has.
+    /// - Returns: how many jobs were deleted, and the rest of the range if more can be due.
     package func retain(
-        pages: Range<Int64>, _ retention: Retention, term: Int64
-    ) async throws -> (removed: Int, pages: Int64) {
-        let row = try await pool.execute(
-            SQL.retain,
-            [
-                .int64(pages.lowerBound), .int64(pages.upperBound), .int32(Int32(retention.succeededHours)),
-                .int32(Int32(retention.discardedHours)), .int64(term),
-            ]
-        ).only()
-        return (Int(try row.get(0, as: Int64.self)), try row.get(1))
+        _ range: RetentionRange, _ retention: Retention, term: Int64
+    ) async throws -> (deleted: Int, rest: RetentionRange?) {
+        let time = retention.time(of: range.part, for: range.type)
+        let keyTime = range.part == .details ? retention.time(of: .succeeded, for: range.type) : time
+        let values: [PostgresValue] = [
+            .text(range.type), .text(range.part.rawValue), .int64(time.milliseconds), .int64(keyTime.milliseconds),
+            .timestamp(range.start), .int64(term),
+        ]
+        guard let row = try await pool.execute(SQL.retain, values).first else { return (0, nil) }
+        let next = try row.get(1, as: PostgresTimestamp?.self)
+        return (
+            Int(try row.get(0, as: Int32.self)),
+            next.map { RetentionRange(type: range.type, part: range.part, start: $0) }
+        )
     }
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.

@@ -99,6 +99,10 @@ extension StepAnswer {
         case "erased":
             self = .invalid(
                 "the result of the step '\(name)' was erased; to run it again: gaia job replay \(job) --from \(name)")
+        case "removed":
+            self = .invalid(
+                "the step '\(name)' has called a job whose output retention has removed; call one with another key, "
+                    + "and then: gaia job replay \(job) --from \(name)")
         case "too-large":
             self = .invalid(
                 "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "

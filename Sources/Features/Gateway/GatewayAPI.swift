@@ -88,7 +88,12 @@ private struct ClientJob {
             return .json(.accepted, Array(text.utf8), [.location: location])
         }
         if record.state == JobState.succeeded.rawValue {
-            return .json(.ok, Array((record.output ?? "null").utf8), [.contentLocation: location])
+            if let output = record.output { return .json(.ok, Array(output.utf8), [.contentLocation: location]) }
+            var problem = Problem(
+                .gone, code: "details_removed",
+                "the job has succeeded, but retention has removed its output; to run it again, use another key")
+            problem.members = [("key", key), ("state", record.state)]
+            throw problem
         }
         let error = try RawJSON(record.errors).elements?.last
         // Not 5xx: a proxy would count that against this process, and a client would repeat the request.

@@ -53,8 +53,9 @@ package struct JobExplainer: Sendable {
         -> JobExplanation
     {
         let (cause, sentence) = try await verdict(record, job)
+        let removal = record.areDetailsRemoved ? " Retention has removed its payload, output, steps and log." : ""
         return JobExplanation(
-            job: "\(record.identity)", cause: cause, sentence: sentence + blockedGroup(record.identity, job),
+            job: "\(record.identity)", cause: cause, sentence: sentence + removal + blockedGroup(record.identity, job),
             timeline: timeline(record, job, steps: listsSteps ? events(of: record.summary) : []))
     }
 

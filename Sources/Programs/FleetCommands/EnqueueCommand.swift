@@ -121,6 +121,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         // Print the output or the error unchanged.
         let (state, detail) = (result["state"]?.string ?? "", (result["output"] ?? result["error"])?.text ?? "")
         Terminal.print(json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
+        if !json, result["details_removed"] != nil { Terminal.error("gaia: retention has removed its output") }
         return state == JobState.succeeded.rawValue
     }
 

@@ -53,9 +53,10 @@ package struct JobView {
         ] {
             add(title, members[name]?.plain)
         }
-        add(
-            "payload",
-            members["payload"].map { Self.excerpt($0.text) } ?? "hidden; it needs the grant read:\(self["type"])")
+        let absence =
+            members["details_removed"] == nil
+            ? "hidden; it needs the grant read:\(self["type"])" : "removed by retention, with the output, steps and log"
+        add("payload", members["payload"].map { Self.excerpt($0.text) } ?? absence)
         add("output", members["output"].map { Self.excerpt($0.text) })
         lines += list("steps", count: "step_count", rest: "; see: gaia job steps \(identity)") {
             Self.line(ofStep: $0, resultMax: 100)

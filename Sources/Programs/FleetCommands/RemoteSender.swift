@@ -38,10 +38,12 @@ struct RemoteSender: JobSender {
             answer = record
         }
         let state = JobState(rawValue: answer["state"]?.string ?? "") ?? .indeterminate
-        let result = JobResult(
+        var result = JobResult(
             identity: job, type: document.job.type.name, state: state, attempt: Int(answer["attempt"]?.text ?? "") ?? 0,
             finishedAt: answer["finished_at"]?.string ?? "", output: answer["output"]?.text,
             error: state == .succeeded ? nil : answer["errors"]?.elements?.last?.text)
+        // An output can also be missing because it is hidden.
+        if answer["details_removed"] == nil { result.isOutputRemoved = false }
         return (EnqueueReport(status: "queued"), try ResultMessage(result.document, of: job).data)
     }
 

@@ -63,6 +63,11 @@ struct ClientTests {
                     #expect(try await handles[7].value(within: .zero).text == "text 7")
                     let again = try await client.send(work("text 7"), key: "text 7")
                     #expect(try await again.value(within: testTimeout).text == "text 7")
+                    try await fleet.store.removeDetails()
+                    let late = try await client.send(work("text 8"), key: "text 8")
+                    await #expect(throws: FleetClientError.outputRemoved(late.identity)) {
+                        try await late.output(within: testTimeout)
+                    }
                     #expect(recorder.runs.count == texts.count)
                 }
             }

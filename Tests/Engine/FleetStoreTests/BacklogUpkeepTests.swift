@@ -235,13 +235,13 @@ struct BacklogUpkeepTests {
                 "failed", ownership, .discard(JobFailure(.permanent, code: "no", message: "no")))
             try await leader.store.settle([delivery], isPublished: true)
             try await leader.ledger.pool.script("update gaia.job set finished_at = finished_at - interval '1 year'")
-            #expect(try await leader.store.retain(pages: 0..<100, Retention(), term: leader.term).removed == 0)
+            #expect(try await leader.store.retainAll(term: leader.term) == 0)
             try await leader.store.sweepBacklog(of: "test", term: leader.term)
             #expect(try await leader.rows == ["failed blocked", "next behind"])
             try await leader.ledger.pool.script("delete from gaia.discarded_job")
             try await leader.store.sweepBacklog(of: "test", term: leader.term)
             #expect(try await leader.rows == ["next ready"])
-            #expect(try await leader.store.retain(pages: 0..<100, Retention(), term: leader.term).removed == 1)
+            #expect(try await leader.store.retainAll(term: leader.term) == 1)
         }
     }
 

@@ -190,7 +190,7 @@ struct DependencyTests {
                 update gaia.dead_letter set at = now() - interval '8 days' where key in ('needed', 'old');
                 update gaia.job set finished_at = finished_at - interval '8 days'; delete from gaia.scheduled_job
                 """)
-            _ = try await ledger.store.retain(pages: 0..<100, Retention(), term: term)
+            _ = try await ledger.store.retainAll(term: term)
             _ = try await ledger.store.retainRest(Retention(), term: term)
             #expect(try await ledger.lines("select key from gaia.dead_letter order by 1") == ["needed", "new"])
         }
@@ -245,7 +245,7 @@ struct DependencyTests {
             func kept() async throws -> [String] {
                 try await ledger.pool.script(
                     "update gaia.job set finished_at = finished_at - interval '8 days'; delete from gaia.scheduled_job")
-                _ = try await ledger.store.retain(pages: 0..<100, Retention(), term: ledger.store.beginTerm(name: "d"))
+                _ = try await ledger.store.retainAll(term: ledger.store.beginTerm(name: "d"))
                 return try await ledger.lines("select key from gaia.job order by 1")
             }
             try await ledger.add("b", after: ["test/a"])

@@ -80,7 +80,7 @@ struct DiscardedJobTests {
             #expect(try await ledger.store.discardedGroups().map(\.message) == ["old"])
             #expect(try await ledger.record("dropped").state == "discarded")
             try await ledger.pool.script("update gaia.job set finished_at = now() - interval '31 days'")
-            _ = try await ledger.store.retain(pages: 0..<1_000_000, Retention(), term: term)
+            _ = try await ledger.store.retainAll(term: term)
             #expect(try await ledger.store.discardedGroups().isEmpty)
         }
     }

@@ -88,9 +88,9 @@ struct JobLogTests {
                 from generate_series(1, 300) n;
                 insert into gaia.job_log select subsystem, key, 9000, 1, 9000, now(), 1, 'info', 'last' from gaia.job
                 """)
-            for count in [250, 50] {
-                #expect(try await ledger.store.retain(pages: 0..<1_000, Retention(), term: term).removed == count)
-            }
+            let range = try #require(try await ledger.store.retentionRanges().first)
+            #expect(try await ledger.store.retain(range, Retention(), term: term).deleted == 50)
+            #expect(try await ledger.store.retainAll(term: term) == 250)
             #expect(try await ledger.lines("select key from gaia.job_log").isEmpty)
         }
     }

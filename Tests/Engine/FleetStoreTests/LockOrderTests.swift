@@ -139,8 +139,7 @@ struct LockOrderTests {
             case 3: _ = try await store.replay(names.map { (Ledger.identity($0), nil) })
             case 4: _ = try await store.dropDiscarded(names.map { Ledger.identity($0) })
             case 5:
-                _ = try await store.retain(
-                    pages: 0..<10_000, Retention(succeededHours: 0, discardedHours: 0), term: term)
+                _ = try await store.retainAll(Retention(succeededHours: 0, discardedHours: 0), term: term)
             case 6: _ = try await store.cancel(Ledger.identity(names[0]), reason: "no")
             case 7: _ = try await store.resolve(Ledger.identity(names[0]), as: .retry, reason: "")
             case 9: try await store.postpone(Ledger.subsystem, by: .zero, term: term)

@@ -127,7 +127,7 @@ struct OpenTransactionTests {
             try await store.advanceBulkActions(term: term)
             // As if the wave had ended well.
             try await store.pool.script("update gaia.bulk_action set wave = '{}'")
-            _ = try await store.retain(pages: 0..<100, Retention(), term: term)
+            _ = try await store.retainAll(term: term)
             _ = try await store.retainRest(Retention(), term: term)
             _ = try await store.retainSignals(Retention(), term: term)
             _ = try await store.followWakes(atMost: 10, term: term)

@@ -47,6 +47,37 @@ struct PlanTests {
         }
     }
 
+    @Test("Retention reads no job that is too young, and old ones that have not ended only once")
+    func retention() async throws {
+        try await Ledger.with { ledger in
+            var single = ledger.configuration
+            single.poolSize = 1
+            try await withPool(single) { pool in
+                let store = FleetStore(pool: pool)
+                let term = try await store.beginTerm(name: "d")
+                func add(_ count: Int, _ state: String, endedDaysAgo days: String) async throws {
+                    try await pool.script(
+                        """
+                        insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, created_at, finished_at)
+                        select 'test', gen_random_uuid(), 'test.do.v1', '\(state)', 1, '{}', sha256('{}'), now() - interval '9 days',
+                            now() - \(days) * interval '1 day'
+                        from generate_series(1, \(count))
+                        """)
+                }
+                try await add(1, "succeeded", endedDaysAgo: "8")
+                #expect(try await store.retainAll(term: term) == 1)
+                try await add(600, "succeeded", endedDaysAgo: "1")
+                try await add(600, "queued", endedDaysAgo: "null::int")
+                #expect(try await store.retainAll(term: term) == 0)
+                try await add(5, "succeeded", endedDaysAgo: "8")
+                let before = try await rowsRead(pool)["job", default: 0]
+                let range = try #require(try await store.retentionRanges().first)
+                #expect(try await store.retain(range, Retention(), term: term).deleted == 5)
+                #expect(try await rowsRead(pool)["job", default: 0] - before <= Self.rowsMax)
+            }
+        }
+    }
+
     /// Rows read, by table, since the start of the statistics.
     private func rowsRead(_ pool: PostgresPool) async throws -> [String: Int64] {
         _ = try await pool.execute(PostgresStatement(name: "flush", sql: "select pg_stat_force_next_flush()::text"))

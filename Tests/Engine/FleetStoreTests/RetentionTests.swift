@@ -6,8 +6,6 @@ import Testing
 
 @Suite("Retention")
 struct RetentionTests {
-    private static let all: Range<Int64> = 0..<1_000_000
-
     @Test("Old finished jobs are deleted; unfinished, indeterminate and scheduled jobs stay")
     func ages() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
@@ -35,13 +33,143 @@ struct RetentionTests {
                     PostgresStatement(name: "test-keys", sql: "select key from gaia.job order by key")
                 ).map { try $0.get(0, as: String.self) }
             }
-            #expect(try await ledger.store.retain(pages: Self.all, Retention(), term: term - 1).removed == 0)
-            #expect(try await ledger.store.retain(pages: 1_000..<2_000, Retention(), term: term).removed == 0)
-            #expect(try await ledger.store.retain(pages: Self.all, Retention(), term: term).removed == 2)
+            #expect(try await ledger.store.retainAll(term: term - 1) == 0)
+            #expect(try await ledger.store.retainAll(term: term) == 2)
             #expect(try await keys() == ["doubtful", "failed", "pending", "running", "waiting", "young"])
             let short = Retention(succeededHours: 1, discardedHours: 1)
-            #expect(try await ledger.store.retain(pages: Self.all, short, term: term).removed == 1)
+            #expect(try await ledger.store.retainAll(short, term: term) == 1)
             #expect(try await keys() == ["doubtful", "pending", "running", "waiting", "young"])
+        }
+    }
+
+    /// Two hours pass, and details are kept for one.
+    private func passTime(_ ledger: Ledger, rules: String = "test details=1h") async throws {
+        try await ledger.pool.script(
+            """
+            update gaia.job set created_at = created_at - interval '2 hours', finished_at = finished_at - interval '2 hours';
+            delete from gaia.scheduled_job
+            """)
+        var retention = Retention()
+        retention.rules = try Retention.rules(parsing: rules)
+        try await ledger.store.retainAll(retention, term: ledger.store.beginTerm(name: "d"))
+    }
+
+    private func succeed(_ request: ClaimRequest, _ ledger: Ledger) async throws {
+        let claim = try #require(try await ledger.claim(request, by: ledger.worker()).ownership)
+        _ = try await ledger.complete(request.job.key, claim, .succeed(output: "1"))
+    }
+
+    @Test(
+        "A wrong rule is refused",
+        arguments: [
+            "test", "Test details=1h", "test logs=1h", "test details=1", "test succeeded=59s", "test details=99999d",
+            "test details=1h, test details=2h", "test details=2h succeeded=1h",
+        ])
+    func wrongRule(text: String) {
+        #expect(throws: InvalidSetting.self) { try Retention.rules(parsing: text) }
+    }
+
+    @Test("The rule of a type goes before that of its subsystem, and keys go after their details")
+    func byType() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for name in ["a", "b", "c"] {
+                try await succeed(Ledger.request(name, type: JobType(validating: "test.\(name).v1")), ledger)
+            }
+            let rules = "test details=1h succeeded=3h, test.a.v1 succeeded=1h, test.b.v1 details=3h succeeded=1d"
+            for kept in [["b false", "c true"], ["b true"]] {
+                try await passTime(ledger, rules: rules)
+                #expect(try await ledger.lines("select key || ' ' || details_removed from gaia.job order by 1") == kept)
+            }
+        }
+    }
+
+    @Test("Without its payload, a job still tells a repeat in any spelling from a conflict")
+    func repeats() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let worker = try await ledger.worker()
+            let cases = [
+                (#"{"a":[1.50,1e2,0.0],"b":"\u00e9"}"#, #"{"a":[1.5,100.0,0],"b":"é"}"#, #"{"a":[1.5,10,0],"b":"é"}"#),
+                (#"{"a":"\"1.0,","b":1.010}"#, #"{"a":"\"1.0,","b":1.01}"#, #"{"a":"\"1,","b":1.01}"#),
+                (#"{"a":"3e4567"}"#, #"{"a":"3e4567"}"#, "{}"),
+                (#"{"a":"\u0000"}"#, #"{"a":"\u0000"}"#, #"{"a":"\ufffd"}"#),
+                (#"{"a":1e99999}"#, #"{"a":1e99999}"#, #"{"a":1e99998}"#),
+            ]
+            for (index, (first, same, other)) in cases.enumerated() {
+                let key = "k\(index)"
+                try await succeed(Ledger.request(key, payload: first), ledger)
+                try await passTime(ledger)
+                let requests = [same, other].map { Ledger.request(key, payload: $0) }
+                #expect(try await ledger.claim(requests[0], by: worker).result?.isOutputRemoved == true, "\(same)")
+                #expect(try await ledger.claim(requests[1], by: worker).word == "conflict with test.do.v1", "\(other)")
+                let documents = requests.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }
+                #expect(try await ledger.store.compareWithLedger(documents) == [.duplicate(.succeeded), .conflict])
+                guard index < 3 else { continue }
+                #expect(
+                    try await ledger.lines("select gaia.enqueue('test.do.v1', '\(same)', '\(key)')") == ["duplicate"])
+                let error = await #expect(throws: PostgresError.self) {
+                    try await ledger.lines("select gaia.enqueue('test.do.v1', '\(other)', '\(key)')")
+                }
+                #expect(error?.sqlState == "23505")
+            }
+        }
+    }
+
+    @Test("Jobs keep their details while they can run again, or while another job needs them")
+    func needed() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            let (worker, failure) = (try await ledger.worker(), JobFailure(.permanent, code: "p", message: ""))
+            let endings: [(String, Settlement)] = [
+                ("done", .succeed(output: "1")), ("off", .cancel(failure)), ("doubtful", .markIndeterminate(failure)),
+                ("failed", .discard(failure)), ("in-run", .cancel(failure)), ("upstream", .succeed(output: "1")),
+            ]
+            for (key, settlement) in endings {
+                let claim = try await ledger.own(key, by: worker)
+                try await ledger.pool.script("select gaia.record_step('test/\(key)', \(claim.token), 's')")
+                _ = try await ledger.complete(key, claim, settlement)
+            }
+            try await ledger.pool.script(
+                """
+                update gaia.job set run = 'r' where key = 'in-run';
+                insert into gaia.job_log select subsystem, key, 1, 1, 1, now(), 1, 'info', 'line' from gaia.job;
+                insert into gaia.signal (subsystem, key, signal_key, name, payload) select subsystem, key, 's', 's', '1' from gaia.job;
+                insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, state, progress)
+                values ('test', 'failed', 'test', 'upstream', false, 'met', 'done')
+                """)
+            func expect(_ keys: [String]) async throws {
+                try await passTime(ledger)
+                for rows in ["job where payload <> ''", "step", "job_log", "signal where payload is not null"] {
+                    #expect(try await ledger.lines("select key from gaia.\(rows) order by 1") == keys, "\(rows)")
+                }
+            }
+            try await expect(["doubtful", "failed", "in-run", "upstream"])
+            try await ledger.pool.script(
+                "select gaia.replay('test', 'failed'), gaia.resolve('test', 'doubtful', 'succeeded')")
+            try await expect(["failed", "in-run", "upstream"])
+            try await succeed(Ledger.request("failed"), ledger)
+            try await expect(["in-run"])
+            await #expect(throws: PostgresError.self) {
+                try await ledger.pool.script("select gaia.run_again('{test}', '{off}', 'by hand')")
+            }
+        }
+    }
+
+    @Test("A later call of a job without details fails, and an erasure still finds that job")
+    func afterwards() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'user')")
+            let (worker, request) = (try await ledger.worker(), Ledger.request("k", payload: #"{"user":"mina"}"#))
+            try await succeed(request, ledger)
+            try await ledger.pool.script(#"update gaia.job set errors = '[{"message": "mina"}]'"#)
+            try await passTime(ledger)
+            let caller = ClaimID(Ledger.identity("caller"), token: try await ledger.own("caller", by: worker).token)
+            let answer = try await StepStore(ledger.store).write(
+                .call(document: #"{"type":"test.do.v1","key":"k","payload":{"user":"mina"}}"#), step: "s", of: caller)
+            #expect("\(answer)".contains("retention has removed"))
+
+            #expect(try await ledger.store.beginErasure(of: "mina", patience: .zero) == 0)
+            #expect(try await ledger.store.eraseJobs(of: "mina", patience: .zero).erased == 1)
+            #expect(try await ledger.lines("select key from gaia.job j where j::text ~ '\\mmina'").isEmpty)
+            #expect(try await ledger.claim(request, by: worker).result?.isOutputRemoved == true)
         }
     }
 
@@ -54,7 +182,7 @@ struct RetentionTests {
             #expect(try await ledger.store.cancel(Ledger.identity("k"), reason: "") == .requested)
             _ = try await ledger.complete("k", owned, .succeed(output: "1"))
             try await ledger.pool.script("update gaia.job set finished_at = now() - interval '8 days'")
-            #expect(try await ledger.store.retain(pages: Self.all, Retention(), term: term).removed == 1)
+            #expect(try await ledger.store.retainAll(term: term) == 1)
             #expect(try await ledger.claim(Ledger.request("k"), by: worker).word == "claimed")
         }
     }

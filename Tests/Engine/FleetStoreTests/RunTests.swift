@@ -340,7 +340,7 @@ struct RunTests {
                 update gaia.job set finished_at = now() - interval '1 year' where state = 'cancelled';
                 delete from gaia.scheduled_job
                 """)
-            _ = try await ledger.store.retain(pages: 0..<100, Retention(), term: term)
+            _ = try await ledger.store.retainAll(term: term)
             #expect(try await ledger.states().keys.sorted() == ["a", "b", "c", "tidy"])
             _ = try await ledger.complete("a", a, .succeed(output: "null"))
             try await ledger.followWakes(term: term)

@@ -61,7 +61,7 @@ struct SignalTests {
 
         func retain() async throws -> Int {
             try await ledger.pool.script("update gaia.job set finished_at = finished_at - interval '1 year'")
-            return try await ledger.store.retain(pages: 0..<1_000, Retention(), term: term).removed
+            return try await ledger.store.retainAll(term: term)
         }
 
         func secrets() async throws -> [String] {

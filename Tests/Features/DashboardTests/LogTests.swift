@@ -44,6 +44,9 @@ struct JobLogPageTests {
                 let whole = try await visitor.value("(await fetch($('[aria-label=Log] a').href)).text()")
                 #expect(
                     whole.contains("row 198 ") && whole.contains("4502 lines left out") && whole.contains("row 4701 "))
+                try await eventually("the job to end") { try await web.fleet.job("k")?.state == "succeeded" }
+                try await web.fleet.store.removeDetails()
+                try await visitor.open("/job?id=test/k", showing: "Removed by retention")
             }
         }
     }

@@ -266,6 +266,9 @@ struct RegistryTests {
             let stored = try await web.fleet.store.pool.execute(subjects).map { try $0.get(0, as: String.self) }
             #expect(stored.map { $0.prefix(10) } == ["ada", "token:app:"])
             #expect(try await send(run, #"{"text":"bad"}"#, key: "bad").isProblem(422, "it is bad"))
+            try await store.removeDetails()
+            #expect(try await send(run, a).isProblem(410, "has succeeded"))
+            #expect(try await send(run, b).isProblem(409))
             #expect(try await send(run, "[]", key: "wrong").isProblem(422))
             #expect(try await send(run, a, key: "..").isProblem(400))
 

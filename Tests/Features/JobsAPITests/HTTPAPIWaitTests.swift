@@ -42,6 +42,12 @@ struct HTTPAPIWaitTests {
             let late = try await fleet.post(workJSON("k"), "?wait=60", at: 1)
             #expect((late.status, late.json["state"]) == (200, .string("succeeded")))
             #expect(try await fleet.get("/v1/jobs/test/k?wait=60").status == 200)
+
+            try await fleet.fleet.store.removeDetails()
+            let bare = try await fleet.post(workJSON("k"), "?wait=60")
+            #expect(bare.status == 200 && bare.text.contains(#""details_removed":true"#), "\(bare)")
+            #expect(!bare.text.contains("output") && !bare.text.contains("payload"))
+            for part in ["steps", "logs"] { #expect(try await fleet.get("/v1/jobs/test/k/\(part)").isProblem(410)) }
             #expect(recorder.runs.count == 1)
         }
         gate.open()

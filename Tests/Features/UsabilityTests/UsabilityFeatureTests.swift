@@ -43,7 +43,7 @@ struct UsabilityFeatureTests {
                 _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
                 _ = try await store.resendResults(term: term)
                 _ = try await store.reviewDependencies(after: nil, atMost: 100, term: term)
-                _ = try await store.retain(pages: 0..<100, Retention(), term: term)
+                _ = try await store.retainAll(term: term)
                 _ = try await store.retainRest(Retention(), term: term)
                 _ = try await store.timedClaims(term: term)
                 _ = try await store.cancelWaiting(term: term, atMost: 1)

@@ -88,8 +88,8 @@ with arrived as (
     select j.subsystem, j.key, j.type, j.state, j.attempt, j.finished_at, j.output, j.errors, j.worker, j.epoch, j.not_before,
         a.reply_to, a.correlation_id,
         case
-            when j.type <> a.type
-                or coalesce(j.payload_hash <> sha256(convert_to(a.payload, 'UTF8')), j.payload <> a.payload)
+            when j.type <> a.type or case when j.details_removed then not gaia.repeats_removed(j.type, j.erased, j.payload_hash, a.payload)
+                else coalesce(j.payload_hash <> sha256(convert_to(a.payload, 'UTF8')), j.payload <> a.payload) end
             then 'conflict'
             when j.state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then 'finished'
             when not exists (select from me) then 'fenced'
@@ -149,13 +149,14 @@ select gaia.free_keys($1, $2) as freed;
 -- job.
 -- $1 subsystems, $2 keys, $3 types, $4 payloads
 select w.position, j.state, j.type = w.type as same_type,
-    -- A job from SQL has no hash until its payload is normalised.
-    case when not coalesce(j.payload_hash = sha256(convert_to(w.payload, 'UTF8')), j.payload = w.payload) then j.payload
+    case when j.details_removed then case when not gaia.repeats_removed(j.type, j.erased, j.payload_hash, w.payload) then '' end
+        -- A job from SQL has no hash until its payload is normalised.
+        when not coalesce(j.payload_hash = sha256(convert_to(w.payload, 'UTF8')), j.payload = w.payload) then j.payload
         end as payload,
     gaia.is_free(j) as is_free,
     -- False if somebody changed the payload by hand.
-    coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound,
-    case when j.erased then gaia.repeats_erased(j.type, j.payload, w.payload) else false end as repeats_erased
+    j.details_removed or coalesce(j.payload_hash = sha256(convert_to(j.payload, 'UTF8')), true) as is_sound,
+    case when j.erased and not j.details_removed then gaia.repeats_erased(j.type, j.payload, w.payload) else false end as repeats_erased
 from gaia.job j
 join unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as w (subsystem, key, type, payload, position)
   on j.subsystem = w.subsystem and j.key = w.key;

@@ -14,8 +14,10 @@ with seen as materialized (
         end as verdict
     from gaia.job j
     where j.subsystem = $1 and j.key = $2 and j.type = $3
-      and (j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8
-        or case when j.erased and j.state in ('succeeded', 'cancelled') then gaia.repeats_erased(j.type, j.payload, $4[1]) end)
+      and case when j.details_removed
+        then exists (select from unnest($4::text[]) given where gaia.repeats_removed(j.type, j.erased, j.payload_hash, given))
+        else j.payload = any ($4::text[]) or $4::text[] is null and octet_length(j.payload) = $5::int8
+        or case when j.erased and j.state in ('succeeded', 'cancelled') then gaia.repeats_erased(j.type, j.payload, $4[1]) end end
     for no key update
 ), scheduled as (
     -- It may have been published just before the database's clock went back. With a new time the row is not deleted, and the job

@@ -11,7 +11,7 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     j.queued_at, j.started_at, j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
     gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.started_at) as wait_us,
     j.progress::text as progress, j.crashes, j.backoff, j.urgent, j.traceparent, j.priority, j.group_name, j.group_skips, j.replaced_by,
-    j.run,
+    j.run, j.details_removed,
     (extract(epoch from j.debounce) * 1000)::int8 as debounce_ms, (extract(epoch from j.debounce_max) * 1000)::int8 as debounce_max_ms,
     gaia.wait_of(j.subsystem, j.key, j.not_before) as wait
 from (select $1::text as name union all select name from gaia.job_subsystem where $1::text is null) s

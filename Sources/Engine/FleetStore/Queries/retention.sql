@@ -1,73 +1,29 @@
 -- Deletes what the ledger no longer needs.
 
--- name: retain
--- Deletes finished jobs that are older than their retention, in a part of the table. There is no index on the end of a job,
--- because it would be written with every job. So the leader scans the table, some pages at a time. Jobs that another statement
--- has locked are left to the next round, since this statement locks rows by page and not in the order of keys.
--- $1 first page, $2 page after the last, $3 hours for succeeded and cancelled jobs, $4 hours for discarded ones,
--- $5 term
-with old as materialized (
-    select j.ctid as place, j.subsystem, j.key
-    from gaia.job j
-    where j.ctid >= format('(%s,0)', $1::int8)::tid and j.ctid < format('(%s,0)', $2::int8)::tid
-      and (j.state in ('succeeded', 'cancelled') and j.finished_at < now() - $3::int4 * interval '1 hour'
-        or j.state = 'discarded' and j.finished_at < now() - $4::int4 * interval '1 hour')
-      and exists (select from gaia.leader where term = $5)
-      and not exists (select from gaia.scheduled_job a where a.subsystem = j.subsystem and a.key = j.key)
-      -- It blocks its group, or its result is not published yet.
-      and not exists (select from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem offset 0)
-      -- A job that can still run needs the states and outputs of its upstream jobs.
-      and not exists (
-        select from gaia.dependency d
-        where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
-          and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
-            not in ('succeeded', 'cancelled'))
-      -- A clean-up job waits through it for a job that can still run.
-      and not exists (
-        select from gaia.dependency d
-        where d.subsystem || '/' || d.key = j.subsystem || '/' || j.key and d.progress = 'busy'
-          and (select u.finished_at is null or u.state = 'cancelled' from gaia.job u
-            where u.subsystem = d.upstream_subsystem and u.key = d.upstream_key) is not false
-          and exists (
-            select from gaia.dependency n where n.upstream_subsystem || '/' || n.upstream_key = j.subsystem || '/' || j.key offset 0)
-        offset 0)
-      -- Its schedule has not noted how it ended.
-      and (j.run is null or not exists (select from gaia.cron_result r where r.run = j.run and r.checked_at < j.finished_at
-        and r.check_at is not null offset 0))
-      -- Its caller has no copy of its result yet.
-      and not (j.is_called and exists (
-        select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))
-    for update of j skip locked
-), counted as (
-    select place, sum((
-        select least(number, 2000) from gaia.job_log where key = old.key and subsystem = old.subsystem order by number desc limit 1
-    )) over (rows unbounded preceding) as log_lines
-    from old
-), gone as (
-    -- Logs go with their jobs. With too many lines, this statement would time out in every round. So the rest waits for the next.
-    delete from gaia.job
-    where ctid = any (array(select place from counted where coalesce(log_lines, 0) <= 500000))
-    returning subsystem, key
-), cancellations as (
-    -- The next job with this key must not be cancelled by an old request.
-    delete from gaia.cancellation c using (select * from gone order by subsystem, key) g
-    where c.subsystem = g.subsystem and c.key = g.key
-), discarded as (
-    delete from gaia.discarded_job d using (select * from gone order by subsystem, key) g
-    where d.subsystem = g.subsystem and d.key = g.key
-), dead_letters as (
-    -- This job has replaced the one whose message was dead-lettered.
-    delete from gaia.dead_letter m using (select * from gone order by subsystem, key) g
-    where m.subsystem = g.subsystem and m.key = g.key
-), signals as (
-    delete from gaia.signal
-    where ctid = any (array(
-        select s.ctid from gone g, lateral (select ctid from gaia.signal where key = g.key and subsystem = g.subsystem offset 0) s))
-), dependencies as (
-    delete from gaia.dependency d using gone g where d.subsystem = g.subsystem and d.key = g.key
+-- name: retainRanges
+-- The ranges of the index job_kept with their oldest entries, by one lookup for each.
+with recursive first (type, kept_as, kept_from) as (
+    (select type collate "C", kept_as, kept_from from gaia.job where kept_from is not null order by 1, 2, 3 limit 1)
+    union all
+    select j.* from first f, lateral (
+        -- With one comparison of both columns, PostgreSQL can read a whole range.
+        (select type collate "C", kept_as, kept_from from gaia.job
+            where kept_from is not null and type collate "C" = f.type and kept_as > f.kept_as order by 1, 2, 3 limit 1)
+        union all
+        (select type collate "C", kept_as, kept_from from gaia.job
+            where kept_from is not null and type collate "C" > f.type order by 1, 2, 3 limit 1)
+        limit 1) j
 )
-select (select count(*) from gone) as removed,
-    pg_relation_size('gaia.job') / current_setting('block_size')::int8 as pages;
+select type, kept_as, kept_from from first;
+
+-- name: retain
+-- $1 type, $2 kept_as, $3 its time in ms, $4 the time of the keys in ms, $5 start, $6 term
+select (r).deleted, (r).next
+from (
+    select gaia.retain($1, $2, $3::int8 * interval '1 millisecond', $4::int8 * interval '1 millisecond', $5) as r
+    from gaia.leader where term = $6
+    offset 0
+) done;
 
 -- name: retainSignals
 -- Looks once at each old signal that was sent before its job. If the job has come, the signal goes with it. Otherwise it is deleted.
@@ -128,7 +84,7 @@ with now_leading as (
         select m.ctid
         from gaia.dead_letter m
         where m.at < now() - $1::int4 * interval '1 hour' and exists (select from now_leading)
-          -- As in `SQL.retain`.
+          -- As in gaia.job_need.
           and not exists (
             select from gaia.dependency d
             where d.upstream_subsystem || '/' || d.upstream_key = m.subsystem || '/' || m.key

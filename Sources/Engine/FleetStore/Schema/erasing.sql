@@ -173,14 +173,20 @@ for each row execute function gaia.screen_schedule();
 create or replace function gaia.screen_job() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
-    people text[] := gaia.people_in(new.type, new.payload);
+    people text[];
     rest text;
 begin
-    if gaia.erased_among(people || new.subject) <> '{}'
+    -- Its errors stay when retention removes its details, so an erasure must still find it.
+    if new.details_removed and not old.details_removed then
+        return new;
+    end if;
+    people := gaia.people_in(new.type, new.payload);
+    -- After that, only an erasure writes the payload. Nothing is left in it for other people.
+    if new.details_removed or gaia.erased_among(people || new.subject) <> '{}'
         -- A claim compares this row with the stored one, which `gaia forget` finds by itself.
         and (tg_op = 'UPDATE' or not exists (select from gaia.job where subsystem = new.subsystem and key = new.key))
     then
-        rest := gaia.without_erased(new.type, new.subject, new.payload);
+        rest := case when not new.details_removed then gaia.without_erased(new.type, new.subject, new.payload) end;
         people := gaia.people_in(new.type, rest);
         new.erased := true;
         new.payload := coalesce(rest, '{}');

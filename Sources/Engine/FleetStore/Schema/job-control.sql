@@ -143,8 +143,9 @@ begin
         return 'scheduled';
     end if;
     begin
-        is_same := existing.type = type and case when existing.erased
-            then gaia.repeats_erased(type, existing.payload, payload::text) else existing.payload::jsonb = payload end;
+        is_same := existing.type = type and case
+            when existing.details_removed then gaia.repeats_removed(type, existing.erased, existing.payload_hash, payload::text)
+            when existing.erased then gaia.repeats_erased(type, existing.payload, payload::text) else existing.payload::jsonb = payload end;
     exception when data_exception then
         -- The existing payload is valid JSON that jsonb cannot store, such as "\u0000". So it differs from this one.
         is_same := false;

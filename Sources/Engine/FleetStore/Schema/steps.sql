@@ -50,13 +50,14 @@ begin
         order by number
     loop
         if one.kind = 'call' then
-            select case c.state when 'succeeded' then c.state else 'failed' end, case c.state when 'succeeded' then c.output
+            select case when c.state <> 'succeeded' then 'failed' when c.details_removed then 'removed' else c.state end,
+                case c.state when 'succeeded' then c.output
                 else (((c.errors -> -1) - array['at', 'lost']) || jsonb_build_object('state', c.state))::text end, gaia.is_erased(c)
             into one.state, one.output, is_erased
             from gaia.job c
             where c.subsystem = one.child_subsystem and c.key = one.child_key and c.state in ('succeeded', 'discarded', 'cancelled');
             continue when not found;
-            if is_erased then
+            if is_erased and one.state <> 'removed' then
                 one.output := gaia.erased_output(one.state, one.output);
             end if;
         elsif one.kind = 'signal' then

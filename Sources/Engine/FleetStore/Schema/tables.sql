@@ -159,6 +159,21 @@ create table gaia.job (
     -- A person was erased from the job. Its payload has changed, so gaia.repeats_erased decides what a repeat is.
     erased boolean not null default false,
 
+    -- Retention has emptied its payload, and deleted its output, steps and log. payload_hash is then from gaia.content_hash.
+    details_removed boolean not null default false,
+    -- How often retention has looked at the job and kept it. If others still needed it, its time counts from `postponed_to`.
+    reviews smallint,
+    postponed_to timestamptz,
+    -- Which time of its type applies next: see expiry.sql. A job that can run again keeps its details.
+    kept_as text collate "C" generated always as (case
+        when state = 'discarded' then 'discarded'
+        when details_removed or state = 'cancelled' and run is not null then 'succeeded'
+        else 'details' end) stored,
+    -- Retention looks at the job when that time has passed since this one. Before the first look, a completion does not change it.
+    kept_from timestamptz generated always as (case
+        when reviews is null then least(created_at, finished_at)
+        when state in ('succeeded', 'discarded', 'cancelled') then greatest(finished_at, postponed_to) end) stored,
+
     primary key (subsystem, key),
     -- Each state has the columns that programs rely on.
     constraint job_complete check (case state
@@ -167,7 +182,8 @@ create table gaia.job (
         when 'retrying' then num_nulls(not_before, payload_hash) = 0
         when 'scheduled' then not_before is not null
         -- Finished. A job that was cancelled before its payload was normalised has no hash.
-        else finished_at is not null and (payload_hash is not null or state = 'cancelled') end),
+        else finished_at is not null and (payload_hash is not null or state = 'cancelled') end
+        and (not details_removed or state in ('succeeded', 'cancelled'))),
     -- These are sent as AMQP short strings.
     constraint job_texts check (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
@@ -175,6 +191,7 @@ create table gaia.job (
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 -- The order of a search: see search.sql. The condition always holds. It keeps other statements from using this index.
 create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
+create index job_kept on gaia.job (type collate "C", kept_as, kept_from) where kept_from is not null;
 -- Only jobs that are for people, or belong to a run, have entries. An attempt changes none of these columns.
 create index job_subject on gaia.job (subject text_pattern_ops, created_at, hashtextextended(key, hashtext(subsystem)))
     where subject is not null;
@@ -746,7 +763,8 @@ create table gaia.step (
     kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
     -- 'started': it must not be repeated, and has begun. 'failed': its child has. 'timed-out': no signal came in time.
     -- 'erased': it had succeeded, and its output was erased with a person. 'too-large': the job had no room for the result of this wait.
-    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased', 'too-large')),
+    -- 'removed': its child had succeeded long before the call, and retention had removed the output.
+    state text not null check (state in ('started', 'waiting', 'succeeded', 'failed', 'timed-out', 'erased', 'too-large', 'removed')),
     -- The last attempt that wrote it, and the last one that was told to wait for it.
     token bigint not null,
     awaited_by bigint,
@@ -785,7 +803,7 @@ create table gaia.signal (
     signal_key text not null,
     number bigint generated always as identity,
     name text not null,
-    -- Null if it was erased.
+    -- Null if it was erased, or removed by retention.
     payload text,
     -- The ledger did not have the job, and retention has not looked for it yet.
     is_early boolean not null default false,

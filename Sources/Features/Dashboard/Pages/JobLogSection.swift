@@ -11,6 +11,7 @@ extension DashboardPages {
 
     func log(of record: JobRecord) async throws -> HTML {
         if settings.hides(record.type) { return .section("Log", .concealed) }
+        if record.areDetailsRemoved { return .section("Log", "<p class='hint'>Removed by retention.</p>") }
         let lines = try await store.log(of: record.identity, first: Self.logStart.lines, last: Self.logEnd.lines)
         if lines.isEmpty { return .section("Log", "<p class='hint'>No lines.</p>") }
         let start = rows(lines.prefix(Self.logStart.lines), bytes: Self.logStart.bytes)
@@ -52,6 +53,7 @@ extension DashboardPages {
         if settings.hides(record.type) {
             throw PageError("This type is hidden for you, and so are its logs.", status: 403)
         }
+        if record.areDetailsRemoved { throw PageError("Retention has removed this log.", status: 410) }
         let lines = try await store.log(of: record.identity)
         return PageResponse(lines.map { $0.printable.description + "\n" }.joined(), type: "text/plain")
     }

@@ -42,7 +42,9 @@ extension DashboardPages {
         let whole: HTML = isHidden ? "" : "<a href='\(address("/job.json", ["id": self["id"]]))'>Whole job as JSON</a>"
         func document(_ json: String) -> HTML { isHidden ? .concealed : .json(json) }
         let payload: HTML =
-            "\(document(record.payload))\(if: job.state == .discarded && isOperator && !isHidden, editor(record))"
+            record.areDetailsRemoved
+            ? "<p class='hint'>Removed by retention, with the result.</p>"
+            : "\(document(record.payload))\(if: job.state == .discarded && isOperator && !isHidden, editor(record))"
         let stepList = try await steps(of: record)
         let tree = try await JobTree(record.identity, store)
         // A large tree reads many jobs.

@@ -274,7 +274,7 @@ begin
     set payload = '{"content":"(deleted)","query":"(deleted)","user":"(deleted)"}',
         output = case when output is not null then '{"deleted":true}' end
     -- An erased job is empty already, and its repeats need the payload that its hash stands for.
-    where subsystem = 'memory' and key = any (keys) and not erased;
+    where subsystem = 'memory' and key = any (keys) and not erased and not details_removed;
 
     if the_id is null then
         delete from gaia.memory_user where id = u.id;

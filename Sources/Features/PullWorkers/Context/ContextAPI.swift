@@ -123,6 +123,7 @@ final class ContextAPI: Sendable {
             json.member("id", result.job.description)
             if let state = result.state { json.member("state", state.rawValue) }
             if let output = result.output { json.member("output", json: output.text) }
+            if result.state == .succeeded, result.output == nil { json.member("details_removed", json: "true") }
             if let error = result.error {
                 var inner = JSONWriter()
                 inner.beginObject()

@@ -22,6 +22,9 @@ begin
         when 'erased' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the result of the step ''%s'' was erased; to run it again: gaia job replay %s/%s --from %s',
             s.name, s.subsystem, s.key, s.name))::text
+        when 'removed' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
+            'the step ''%s'' has called a job whose output retention has removed; call one with another key, '
+            'and then: gaia job replay %s/%s --from %s', s.name, s.subsystem, s.key, s.name))::text
         when 'too-large' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the result of the step ''%s'' exceeds the limit of %s bytes for the results of a job; send or return references instead, '
             'and then: gaia job replay %s/%s --from %s', s.name, (gaia.step_limits()).total_bytes, s.subsystem, s.key, s.name))::text

@@ -281,7 +281,8 @@ begin
                 order by upstream_subsystem, upstream_key limit 50
             ) d
             left join lateral (
-                select state, case state when 'succeeded' then gaia.summary_of(output) else errors -> -1 ->> 'message' end as summary
+                select state, case when state <> 'succeeded' then errors -> -1 ->> 'message'
+                    when details_removed then '(retention has removed its output)' else gaia.summary_of(output) end as summary
                 from gaia.job where subsystem = d.upstream_subsystem and key = d.upstream_key offset 0
             ) u on true),
         'upstream_omitted', (

@@ -126,7 +126,7 @@ extension Problem: ExitStatusError {
     package var exitStatus: ProcessFailure.Status {
         switch status.code {
         case 401, 403: .configuration
-        case 404: .notFound
+        case 404, 410: .notFound
         case 409: code == Self.configurationCode ? .configuration : .refused
         case 408, 429, 502...: .unavailable
         case 400..<500: .usage

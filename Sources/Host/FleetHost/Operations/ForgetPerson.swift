@@ -92,7 +92,7 @@ package struct ForgetPerson: FleetOperation {
         ),
         Erasure(
             "ledger", .expires,
-            "the keys, reply queues and correlation ids of erased jobs, after retention.succeeded_hours"),
+            "the keys, reply queues and correlation ids of erased jobs, when retention deletes those jobs"),
         Erasure("ledger", .unreachable, "the SHA-256 of the id, by which new jobs of the person are cancelled"),
         Erasure(
             "ledger", .unreachable,

@@ -102,6 +102,16 @@ extension OperationContext {
     }
 }
 
+extension JobRecord {
+    /// An empty list would say that the job had no steps, or has logged nothing.
+    func requireDetails() throws {
+        guard areDetailsRemoved else { return }
+        throw Problem(
+            .gone, code: "details_removed",
+            "retention has removed the steps and the log of \(identity); for its outcome: gaia job show \(identity)")
+    }
+}
+
 /// The record of one job. The API for jobs serves it, because it can also wait for the job's end.
 package struct ShowJob: FleetOperation {
     package static let endpoint = Endpoint(.get, "/v1/jobs/{subsystem}/{key}", needs: .scoped("read", "view"))

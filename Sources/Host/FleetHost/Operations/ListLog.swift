@@ -37,6 +37,7 @@ package struct ListLog: FleetOperation {
             throw Problem(
                 .forbidden, "this job is not yours, and its type is hidden; use a token that can read its payload")
         }
+        try record.requireDetails()
         let found = try await context.store.log(of: record.identity, after: after ?? 0, first: Self.linesMax + 1)
         let lines = Array(found.prefix(Self.linesMax))
         return Answer(

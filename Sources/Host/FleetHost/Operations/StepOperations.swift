@@ -47,6 +47,7 @@ package struct ListSteps: FleetOperation {
         guard after ?? 0 >= 0 else { throw Problem.badRequest("'after' must be the 'next' of the last page") }
         let record = try await context.existingJob(subsystem, key)
         if !context.has(.view) { try context.require(Grant("read", record.type)) }
+        try record.requireDetails()
         let page = try await context.store.steps(of: record.identity, named: name, after: after ?? 0)
         if let name, page.steps.isEmpty {
             throw Problem(

@@ -1,0 +1,31 @@
+import FleetModel
+import FleetStore
+import PostgresClient
+
+extension FleetStore {
+    /// One whole round of retention, as if the pauses of the jobs that it has postponed were over.
+    ///
+    /// - Returns: how many jobs were deleted.
+    @discardableResult
+    package func retainAll(_ retention: Retention = Retention(), term: Int64) async throws -> Int {
+        try await pool.script(
+            """
+            update gaia.job set postponed_to = null
+            where ctid = any (array(select ctid from gaia.job where postponed_to is not null for update skip locked))
+            """)
+        var (ranges, count) = (try await retentionRanges(), 0)
+        while let range = ranges.popLast() {
+            let (deleted, rest) = try await retain(range, retention, term: term)
+            count += deleted
+            if let rest { ranges.append(rest) }
+        }
+        return count
+    }
+
+    /// Removes the details of all succeeded jobs, whatever their age.
+    package func removeDetails() async throws {
+        try await pool.script(
+            "select gaia.remove_details(array(select ctid from gaia.job where state = 'succeeded' and not details_removed))"
+        )
+    }
+}
