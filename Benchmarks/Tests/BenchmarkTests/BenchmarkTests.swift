@@ -62,6 +62,7 @@ struct BenchmarkTests {
             ["from enqueue by SQL to claim", "from worker's kill to next claim", "from leader's kill to publish"]
         ),
         ("connections --workers 2 --jobs 100", ["connections, idle", "connections, idle again"]),
+        ("soak --seconds 1 --rate 10", ["all tables", "all indexes", "backlog with indexes"]),
         ("idle --seconds 2", ["leader: memory", "standby: memory", "worker: memory"]),
         (
             "enqueue --jobs 2000 --rounds 1 --batch 100",
