@@ -357,6 +357,9 @@ final class EngineLoop {
             }
             free.removeAll { $0 == token }
             connection.lane = lanes[index].lane
+            // Lanes take turns. Otherwise a busy one would starve the others while the server allows only one connection.
+            let served = lanes.remove(at: index)
+            lanes.append(served)
             connection.busyTime.set(true, now)
             connection.client = unit.client
             if case .lease(let lease) = unit.content {

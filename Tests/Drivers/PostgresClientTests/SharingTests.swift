@@ -52,6 +52,22 @@ struct SharingTests {
         }
     }
 
+    @Test("Pools take turns on a shared connection if they cannot open another")
+    func turns() async throws {
+        let url = try sharedServerURL()
+        try await withPool(url, { $0.growsAfter = noTimeLimit }) { pool in
+            let other = PostgresPool(configuration: try patientConfiguration(url), logger: quietLogger(), sharing: pool)
+            let (early, late) = try await pool.withConnection { _ in
+                let early = Task { _ = try await pool.execute(sql("select 1")) }
+                let late = Task { try await other.withConnection { _ in pool.status.waiting } }
+                try await eventually("both wait") { pool.status.waiting + other.status.waiting == 2 }
+                return (early, late)
+            }
+            #expect(try await late.value == 1)
+            try await early.value
+        }
+    }
+
     @Test(
         "Behind PgBouncer, settings hold in each transaction, and nothing stays on the server",
         arguments: PrivatePooler.Mode.allCases)
