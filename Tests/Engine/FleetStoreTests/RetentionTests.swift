@@ -153,6 +153,30 @@ struct RetentionTests {
         }
     }
 
+    @Test("A short retention leaves what a retry of a run, a parent's next attempt and an erasure need")
+    func relatives() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            for key in ["alone", "called", "child", "upstream"] {
+                try await succeed(Ledger.request(key, type: JobType(validating: "test.short.v1")), ledger)
+            }
+            let parent = try await ledger.own("parent", by: ledger.worker())
+            try await ledger.pool.script(
+                """
+                select gaia.enqueue_after('["test/upstream"]', 'test.do.v1', '{}', 'next', run => 'r');
+                select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
+                update gaia.step set kind = 'call', child_subsystem = 'test', child_key = 'called', output = '1';
+                update gaia.job set is_called = true, subject = 'mina' where key = 'called';
+                update gaia.job set producer = 'test/parent' where key = 'child'
+                """)
+            let short = "select key || ' ' || details_removed from gaia.job where type = 'test.short.v1' order by 1"
+            for _ in 1...2 { try await passTime(ledger, rules: "test.short.v1 succeeded=1h") }
+            #expect(try await ledger.lines(short) == ["called true", "child true", "upstream false"])
+            _ = try await ledger.complete("parent", parent, .succeed(output: "1"))
+            for _ in 1...2 { try await passTime(ledger, rules: "test succeeded=1h") }
+            #expect(try await ledger.lines("select key from gaia.job").isEmpty)
+        }
+    }
+
     @Test("A later call of a job without details fails, and an erasure still finds that job")
     func afterwards() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

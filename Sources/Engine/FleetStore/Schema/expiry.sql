@@ -36,7 +36,8 @@ begin
     return coalesce(hash in (gaia.content_hash(given), sha256(convert_to(given, 'UTF8'))), false);
 end $$;
 
--- Whether something still needs a job that has ended.
+-- Whether something still needs a job that has ended, or at least its key. A cancelled job of a run can run again. It keeps only succeeded
+-- jobs, so that no two jobs keep each other.
 create or replace view gaia.job_need as
 select j.ctid as place,
     exists (select from gaia.scheduled_job a where a.subsystem = j.subsystem and a.key = j.key offset 0)
@@ -46,8 +47,9 @@ select j.ctid as place,
       or exists (
         select from gaia.dependency d
         where d.upstream_subsystem || '/' || d.upstream_key = j.subsystem || '/' || j.key
-          and (select n.state from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
-            not in ('succeeded', 'cancelled')
+          and (select n.state not in ('succeeded', 'cancelled')
+                or j.state = 'succeeded' and n.state = 'cancelled' and n.run is not null and not gaia.is_not_needed(n.state, n.errors)
+            from gaia.job n where n.subsystem = d.subsystem and n.key = d.key)
         offset 0)
       -- A clean-up job waits through it for a job that can still run.
       or exists (
@@ -66,7 +68,19 @@ select j.ctid as place,
         select from gaia.step s where s.child_key = j.key and s.child_subsystem = j.subsystem and s.state || '' = 'waiting' offset 0))
       -- Nor have the debounced jobs that it has replaced.
       or (j.debounce is not null and exists (select from gaia.backlog b where b.subsystem = j.subsystem and b.replaced_by = j.key offset 0))
-    as is_needed
+    as is_needed,
+    j.state = 'succeeded' and (
+      -- The next attempt of its parent would enqueue it again.
+      strpos(j.producer, '/') > 0 and (
+        select p.state <> 'succeeded' and (p.state <> 'cancelled' or p.run is not null) from gaia.job p
+        where p.subsystem = split_part(j.producer, '/', 1) and p.key = substr(j.producer, strpos(j.producer, '/') + 1))
+      -- Only through this row does an erasure find the caller's copy of its output.
+      or j.is_called and (j.subject is not null or j.people is not null) and exists (
+        select from gaia.step s
+        where s.child_key = j.key and s.child_subsystem = j.subsystem and s.output <> 'null' and (
+            j.people is not null or j.subject is distinct from (select c.subject from gaia.job c where c.subsystem = s.subsystem and c.key = s.key))
+        offset 0))
+    as is_key_needed
 from gaia.job j;
 
 -- Deletes locked jobs with their other rows. Triggers delete their steps and logs.
@@ -166,7 +180,9 @@ begin
         select ctid as place, case
             when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span then 'early'
             when (select n.is_needed from gaia.job_need n where n.place = j.ctid) then 'needed'
-            when finished_at < now() - key_span then 'key'
+            when finished_at >= now() - key_span then 'details'
+            when (select n.is_key_needed from gaia.job_need n where n.place = j.ctid) is not true then 'key'
+            when details_removed then 'needed'
             else 'details' end as verdict
         from gaia.job j where ctid = any (places)
         offset 0
