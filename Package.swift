@@ -129,7 +129,7 @@ let feature: [Target.Dependency] =
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
 let featureTargets: [Target] = [
     features.library("JobsAPIFeature", feature, texts: ["openapi.json"]),
-    features.tests("JobsAPITests", ["WebTestKit"]),
+    features.tests("JobsAPITests", ["FleetStore", "WebTestKit"]),
 
     features.library(
         "LiveFeature",
@@ -137,16 +137,16 @@ let featureTargets: [Target] = [
             "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
             .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
         ], texts: ["openapi.json", "gaia-live.js"]),
-    features.tests("LiveTests", ["WebTestKit"], exclude: ["Resources"]),
+    features.tests("LiveTests", ["FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("PullWorkersFeature", feature + ["CurlClient"], texts: ["Queries", "Schema", "openapi.json"]),
-    features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "WebTestKit"]),
+    features.tests("PullWorkersTests", ["PullWorkersFeature", "SessionsFeature", "FleetStore", "WebTestKit"]),
 
     features.library(
         "SessionsFeature",
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "NetworkClient"],
         texts: ["Queries", "Schema", "openapi.json"]),
-    features.tests("SessionsTests", ["SessionsFeature", "WebTestKit"], exclude: ["Resources"]),
+    features.tests("SessionsTests", ["SessionsFeature", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library(
         "GatewayFeature",
@@ -501,7 +501,7 @@ let package = Package(
         usersService("example-service", at: "Sources/Programs/ExampleService"),
 
         // The programs from outside, with real servers.
-        programs.tests("FleetTests", ["RawAMQP", "WebTestKit"]),
+        programs.tests("FleetTests", ["RawAMQP", "FleetStore", "WebTestKit"]),
         programs.tests("FleetCommandsTests", ["FleetCommands", "WebTestKit"]),
 
         // MARK: Support for tests

@@ -74,7 +74,7 @@ final class PullIntake: Sendable {
         var settings = WorkerConfiguration(
             amqp: configuration.amqp, database: configuration.database, name: configuration.name,
             host: configuration.host)
-        (settings.shared, settings.slow) = (configuration.shared, workers.slow)
+        (settings.shared, settings.slow, settings.lease) = (configuration.shared, workers.slow, workers.lease)
         settings.intake = BacklogIntake(
             openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)), pool: store.pool)
         let definitions = try subsystems.map { name in
