@@ -193,6 +193,14 @@ create table gaia.job (
         coalesce(greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject),
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
+
+-- With the default method, compressing a large payload is most of its claim.
+do $$
+begin
+    if (select 'lz4' = any (enumvals) from pg_settings where name = 'default_toast_compression') then
+        alter table gaia.job alter payload set compression lz4, alter output set compression lz4;
+    end if;
+end $$;
 -- The order of a search: see search.sql. The condition always holds. It keeps other statements from using this index.
 create index job_created on gaia.job (created_at, hashtextextended(key, hashtext(subsystem))) where octet_length(key) >= 0;
 create index job_kept on gaia.job (type collate "C", kept_as, kept_from) where kept_from is not null;
