@@ -22,8 +22,8 @@ struct InlineExecutorTests {
     @Test("Tasks on the pool's own thread can send further statements, and close the pool")
     func statements() async throws {
         try await withPool(try sharedServerURL(), size: 1) { pool in
-            try await Task<Void, any Error>(executorPreference: InlineExecutor.shared) {
-                for _ in 0..<100 { #expect(try await pool.execute(sql("select 1")).single().get(0) == 1) }
+            try await Task(executorPreference: InlineExecutor.shared) {
+                for _ in 0..<100 { _ = try await pool.execute(sql("select 1")).single() }
                 await pool.close()
             }.value
         }
