@@ -7,16 +7,18 @@ import Testing
 
 @Suite("Tasks that stay on the thread that resumes them")
 struct InlineExecutorTests {
+    private final class Seen: Sendable { let thread = Mutex<pthread_t?>(nil) }
+
     @Test("A task that is started under a lock runs after it, on the same thread")
     func sameThread() {
-        let thread = Mutex<pthread_t?>(nil)
+        let seen = Seen()
         InlineExecutor.runTasks {
-            thread.withLock { _ in
-                _ = Task(executorPreference: InlineExecutor.shared) { thread.withLock { $0 = pthread_self() } }
+            seen.thread.withLock { _ in
+                _ = Task(executorPreference: InlineExecutor.shared) { seen.thread.withLock { $0 = pthread_self() } }
             }
         }
-        let seen = thread.withLock { $0 }
-        #expect(seen == pthread_self())
+        let thread = seen.thread.withLock { $0 }
+        #expect(thread == pthread_self())
     }
 
     @Test("Tasks on the pool's own thread can send further statements, and close the pool")
