@@ -33,9 +33,10 @@ extension Worker {
         switch action {
         case .consume: break
         // These tasks end, at the latest, when the worker closes its connections.
-        case .ask(let request): Task(executorPreference: executor(of: action)) { feed(await answer(to: request)) }
+        case .ask(let request):
+            Task(executorPreference: executor(of: action)) { self.feed(await self.answer(to: request)) }
         case .publish(let batch, let lane):
-            Task(executorPreference: executor(of: action)) { await publish(batch, lane) }
+            Task(executorPreference: executor(of: action)) { await self.publish(batch, lane) }
         case .tick(let time):
             Task {
                 // This task is never cancelled.
