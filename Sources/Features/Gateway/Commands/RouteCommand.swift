@@ -65,7 +65,7 @@ struct RouteCommand: AsyncParsableCommand {
         var healthPath: String?
 
         private var allowed: [String] { Set(jobs.flatMap(SettingDescription.parts)).sorted() }
-        private var addresses: [String] { Set(cell.flatMap { SettingDescription.parts($0.lowercased()) }).sorted() }
+        private var addresses: [String] { Set(cell.flatMap { SettingDescription.parts(of: $0.lowercased()) }).sorted() }
 
         func validate() throws {
             guard [service, job, jobs.first, web, cell.first].count(where: { $0 != nil }) == 1 else {
