@@ -57,6 +57,7 @@ struct SharingTests {
         let url = try sharedServerURL()
         try await withPool(url, { $0.growsAfter = noTimeLimit }) { pool in
             let other = PostgresPool(configuration: try patientConfiguration(url), logger: quietLogger(), sharing: pool)
+            try await other.execute(sql("select 1"))
             let (early, late) = try await pool.withConnection { _ in
                 let early = Task { _ = try await pool.execute(sql("select 1")) }
                 let late = Task { try await other.withConnection { _ in pool.status.waiting } }
