@@ -112,7 +112,7 @@ struct CauseTests {
                 """
                 insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, not_before)
                 select 'test', 'k', string_agg(md5(n::text), ''), 'scheduled', 1, '{"url": "http://a.example"}', '', now()
-                from generate_series(1, 200) n;
+                from generate_series(1, 80) n;
                 update gaia.job
                 set state = 'discarded', finished_at = now(), errors = jsonb_build_array(gaia.error_of('test', 'k', 'deadline', 0, null))
                 """)
