@@ -81,7 +81,7 @@ struct Leadership: Sendable {
         }
     }
 
-    /// Competes for a lease while there is no session: behind a pooler, or while only the direct URL fails.
+    /// Competes for a lease while there is no session: behind a pooler, on a full server, or while only the direct URL fails.
     private func awaitSession() async throws -> PostgresSession {
         try await withThrowingTaskGroup(of: Void.self) { group in
             defer { group.cancelAll() }
@@ -94,9 +94,12 @@ struct Leadership: Sendable {
                                 "the leader polls for new jobs, and a dead leader is replaced only after \(Self.lease)")
                     )
                     await repeating { try await compete(on: nil) }
-                } catch  where connection.hasDirectURL && !Task.isCancelled {
+                } catch {
+                    let isFull = (error as? PostgresError)?.sqlState == "53300"
+                    guard isFull || connection.hasDirectURL, !Task.isCancelled else { throw error }
                     if group.isEmpty {
-                        logger.warning("using a lease and polling until \(FleetStore.directSetting) works: \(error)")
+                        let remedy = isFull ? "the database has a free connection" : "\(FleetStore.directSetting) works"
+                        logger.warning("using a lease and polling until \(remedy): \(error)")
                         group.addTask { await repeating { try await compete(on: nil) } }
                     }
                 }

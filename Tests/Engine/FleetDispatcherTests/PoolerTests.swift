@@ -93,6 +93,31 @@ struct PoolerTests {
         }
     }
 
+    @Test("A dispatcher leads with a lease while the server has no room for its session")
+    func fullServer() async throws {
+        try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
+            let role = "limited_\(UInt32.random(in: 0 ... .max))"
+            var url = try #require(URLComponents(string: fleet.place.databaseURL))
+            (url.user, url.password) = (role, role)
+            let settings = ["GAIA_DATABASE_URL": url.string ?? ""]
+            try await fleet.store.pool.script("create role \(role) login password '\(role)' in role current_user")
+            try await ProgramGroup.use(environment: fleet.place.environment) {
+                (programs: ProgramGroup) async throws -> Void in
+                _ = try await programs.serve("dispatcher", "one", settings)
+                let usesLock = "\(Self.locks) = 1 and (select not is_leased from gaia.leader)"
+                try await fleet.wait(until: usesLock)
+                try await fleet.store.pool.script("alter role \(role) connection limit 0")
+                try await fleet.store.pool.script(
+                    "select pg_terminate_backend(pid) from gaia.advisory_lock where class = \(FleetStore.leaderLockClass)"
+                )
+                try await fleet.wait(until: "(select is_leased from gaia.leader)")
+                try await fleet.store.pool.script("alter role \(role) connection limit -1")
+                try await fleet.wait(until: usesLock)
+            }
+            try await fleet.store.pool.script("drop role \(role)")
+        }
+    }
+
     @Test("A direct URL that leads to a pooler or to another database is refused")
     func wrongDirectURL() async throws {
         try await TestFleet.behind(.transaction) { fleet, programs in
