@@ -76,19 +76,26 @@ package final class Dispatcher: Service {
     package func run() async throws {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await self.pool.run() }
+            var isReady = false
             do {
-                try await store.awaitReady(
-                    configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
-                    logger: logger)
-                try await store.remember(subsystems: configuration.subsystems)
-                try await FleetBroker.awaitReady(
-                    configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),
-                    limit: configuration.startWait, logger: logger)
+                try await cancelWhenGracefulShutdown { [self] in
+                    try await store.awaitReady(
+                        configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
+                        logger: logger)
+                    try await store.remember(subsystems: configuration.subsystems)
+                    try await FleetBroker.awaitReady(
+                        configuration.amqp, FleetBroker.topology(subsystems: configuration.subsystems),
+                        limit: configuration.startWait, logger: logger)
+                }
                 try await declareRemembered()
+                isReady = true
                 try await serve()
             } catch {
                 await pool.close()
                 group.cancelAll()
+                if !isReady, Task.isShuttingDownGracefully {
+                    return logger.notice("stopped before it was ready: \(error)")
+                }
                 throw error
             }
             await pool.close()

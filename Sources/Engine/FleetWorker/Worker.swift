@@ -181,12 +181,15 @@ public final class Worker: Service {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await self.pool.run() }
             do {
-                try await store.awaitReady(
-                    configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
-                    logger: logger)
-                try await FleetBroker.awaitReady(
-                    configuration.amqp, FleetBroker.topology(subsystems: subsystems), limit: configuration.startWait,
-                    logger: logger)
+                try await cancelWhenGracefulShutdown { [self] in
+                    try await store.awaitReady(
+                        configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
+                        logger: logger)
+                    try await FleetBroker.awaitReady(
+                        configuration.amqp, FleetBroker.topology(subsystems: subsystems),
+                        limit: configuration.startWait,
+                        logger: logger)
+                }
                 try await limits.prepare()
                 // Read the pauses first, so that no paused job starts.
                 let pauses = try await currentPauses()
@@ -198,6 +201,7 @@ public final class Worker: Service {
             } catch {
                 await pool.close()
                 group.cancelAll()
+                if Task.isShuttingDownGracefully { return logger.notice("stopped before it was ready: \(error)") }
                 throw error
             }
             try await serve()

@@ -65,10 +65,15 @@ package final class Gateway: Service {
             group.addTask { await self.logFailure { try await self.pool.run() } }
             group.addTask { await self.keys.run() }
             if !controller.hasFiles {
-                try await store.awaitReady(
-                    configuration.database, schemas: [.engine, .web, .gateway], limit: configuration.startWait,
-                    logger: logger
-                )
+                do {
+                    try await cancelWhenGracefulShutdown { [self] in
+                        try await store.awaitReady(
+                            configuration.database, schemas: [.engine, .web, .gateway], limit: configuration.startWait,
+                            logger: logger)
+                    }
+                } catch  where Task.isShuttingDownGracefully {
+                    return logger.notice("stopped before it was ready: \(error)")
+                }
             }
             group.addTask { await self.logFailure { try await listener.run() } }
             group.addTask { for await _ in listener.notifications { self.readDue.notify() } }

@@ -116,9 +116,13 @@ package final class HTTPService: Service {
             }
             add { try await self.pool.run() }
             do {
-                if configuration.awaitsServers { try await awaitServers() }
+                if configuration.awaitsServers {
+                    try await cancelWhenGracefulShutdown { try await self.awaitServers() }
+                }
             } catch {
                 await pool.close()
+                group.cancelAll()
+                if Task.isShuttingDownGracefully { return logger.notice("stopped before it was ready: \(error)") }
                 throw error
             }
             add { try await self.publisher.run() }

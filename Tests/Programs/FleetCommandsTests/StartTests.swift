@@ -92,6 +92,20 @@ struct StartTests {
         }
     }
 
+    @Test("SIGTERM ends the wait for the database", arguments: ["worker", "dispatcher", "web"])
+    func stoppedEarly(command: String) async throws {
+        let settings = [
+            "GAIA_DATABASE_URL": "postgres://gaia@127.0.0.1:1/gaia", "GAIA_AMQP_URL": "amqp://gaia:x@127.0.0.1:1/gaia",
+            "GAIA_HTTP_LISTEN": "127.0.0.1:0", "GAIA_START_WAIT_MS": "600000",
+        ]
+        try await ProgramGroup.use(environment: settings) { programs in
+            let program = try programs.start(command, command)
+            let isWaiting = try await program.awaitOutput(containing: "waiting for the database", within: testTimeout)
+            let status = try await program.stop(grace: testTimeout)
+            #expect(isWaiting && status == .exited(0), "\(program.capturedOutput)")
+        }
+    }
+
     @Test("It waits for a database that does not answer, and then ends", arguments: commands)
     func databaseAbsent(command: String) async throws {
         try await Isolated.use { place in
