@@ -1,5 +1,6 @@
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
 /// The error messages and exit statuses of a process that cannot start.
