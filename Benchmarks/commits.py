@@ -40,8 +40,8 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", help="the directory with gaia and gaia-lab, such as .build/release")
     parser.add_argument("--clients", type=int, default=32)
-    parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--seconds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=30)
+    parser.add_argument("--seconds", type=int, default=1)
     parser.add_argument("--dispatcher", action="store_true", help="a dispatcher publishes the jobs meanwhile")
     options = parser.parse_args()
     gaia, lab = f"{options.programs}/gaia", f"{options.programs}/gaia-lab"

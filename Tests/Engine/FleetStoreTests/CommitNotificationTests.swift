@@ -50,7 +50,7 @@ struct CommitNotificationTests {
             #expect(try await besideTwo("", "rollback") == ["\(channel):"])
             #expect(try await besideTwo("", "commit") == Array(repeating: "\(channel):", count: 3))
             // The triggers of these two have fired, as in a commit that waits for the disk.
-            try await eventually("three calls within the same quarter of a second") {
+            try await eventually("three calls within the same second") {
                 try await besideTwo("set constraints all immediate", "commit") == ["\(channel):", "\(channel):more"]
             }
         }

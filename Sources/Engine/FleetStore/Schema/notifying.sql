@@ -10,18 +10,14 @@
 -- The triggers are deferred to the commit, so a transaction that stays open or rolls back silences nobody. Nothing is kept in the
 -- session, so it works behind a pooler. If the second one fails in its commit, the listener's poll finds the others.
 
--- The argument is the channel. The bytes of the lock classes spell "GAN1" and "GAN2".
+-- The argument is the channel. The bytes of the lock classes spell "GAN1" and "GAN2". Keep it short: PostgreSQL prepares each expression
+-- again in each transaction.
 create or replace function gaia.notify_at_commit() returns trigger
 language plpgsql as $$
 declare
-    flag constant text := 'gaia.notified_' || tg_argv[0];
-    place integer;
+    -- The locks change every second, because `set constraints all immediate` can take one long before the commit.
+    place constant integer := tg_relid::integer # (date_part('second', clock_timestamp())::integer << 24);
 begin
-    if current_setting(flag, true) = 'on' then
-        return null;
-    end if;
-    -- The locks change every quarter of a second, because `set constraints all immediate` can take one long before the commit.
-    place := hashtext(flag || set_config(flag, 'on', true)) # hashfloat8(floor(date_part('epoch', clock_timestamp()) * 4));
     if pg_try_advisory_xact_lock(1195462193, place) then
         perform pg_notify(tg_argv[0], '');
     elsif pg_try_advisory_xact_lock(1195462194, place) then
@@ -37,7 +33,7 @@ for each row when (new.due_at <= now()) execute function gaia.notify_at_commit('
 
 drop trigger if exists notify on gaia.wake;
 create constraint trigger notify after insert on gaia.wake initially deferred
-for each row execute function gaia.notify_at_commit('gaia_wake');
+for each row when (current_setting('gaia.follows_wakes', true) is distinct from 'on') execute function gaia.notify_at_commit('gaia_wake');
 
 drop trigger if exists notify on gaia.outbox;
 create constraint trigger notify after insert on gaia.outbox initially deferred

@@ -178,7 +178,7 @@ declare
 begin
     followed := 0;
     -- `has_more` tells of new rows. With a notification, a row that fails would be tried again without a pause.
-    perform set_config('gaia.notified_gaia_wake', 'on', true);
+    perform set_config('gaia.follows_wakes', 'on', true);
     for woken in
         with gone as (
             delete from gaia.wake
