@@ -194,7 +194,7 @@ create table gaia.job (
             octet_length(traceparent), octet_length(producer)), 0) <= 255)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 
--- With the default method, compressing a large payload is most of its claim.
+-- A claim compresses a large payload, and lz4 does that faster than the default method.
 do $$
 begin
     if (select 'lz4' = any (enumvals) from pg_settings where name = 'default_toast_compression') then
