@@ -52,7 +52,7 @@ extension FleetStore {
     /// Connects a session for advisory locks and notifications.
     ///
     /// - Returns: nil behind a pooler without a direct URL.
-    /// - Throws: also if the direct URL leads to a pooler, or to a database in which the pool cannot see its locks.
+    /// - Throws: if it cannot connect, or if the direct URL points to a pooler or to another database.
     package func openSession(_ connection: PostgresDedicated) async throws -> PostgresSession? {
         do {
             let session = try await connection.connect()
