@@ -262,7 +262,10 @@ let package = Package(
         engine.library("FleetDispatcher", process + ["FleetBrokerHealth", "FleetObservability", coreMetrics, tracing]),
         engine.library(
             "FleetConfiguration",
-            process + ["FleetObservability", "FleetWorker", coreMetrics, .product(name: "Yams", package: "Yams")]),
+            process + [
+                "AddressPolicy", "FleetObservability", "FleetWorker", coreMetrics,
+                .product(name: "Yams", package: "Yams"),
+            ]),
 
         engine.tests("FleetModelTests", ["FleetModel", "TestSupport"]),
         engine.tests(
@@ -437,7 +440,12 @@ let package = Package(
                 "NetworkClient", "RootedFiles",
             ]),
 
-        api.tests("GAIAFleetTests", ["GAIAFleetSubsystems", "FleetStore", "FleetTestKit", "TestSupport"]),
+        api.tests(
+            "GAIAFleetTests",
+            [
+                "GAIAFleetSubsystems", "FleetConfiguration", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
+                "TestSupport",
+            ]),
         api.tests(
             "GAIAFleetClientTests",
             ["GAIAFleetClient", "FleetBroker", "FleetChaos", "FleetModel", "FleetTestKit", "AMQPClient", "TestSupport"]),

@@ -15,7 +15,8 @@ extension SubsystemFactory {
     package static var builtIn: [SubsystemFactory] {
         [
             SubsystemFactory(name: "api") { context in
-                let settings = try context.settings.settings(APISettings.self)
+                var settings = try context.settings.settings(APISettings.self)
+                settings.addresses.proxy = try context.proxy()
                 return APISubsystem(
                     settings, results: try context.results(bytesMax: settings.fileBytesMax), metrics: context.metrics)
             },
@@ -23,7 +24,8 @@ extension SubsystemFactory {
                 name: "browser", obstacle: { try $0.browserObstacle() },
                 describe: { BrowserSubsystem(describing: try $0.settings.settings(BrowserSettings.self)) }
             ) { context in
-                let settings = try context.settings.settings(BrowserSettings.self)
+                var settings = try context.settings.settings(BrowserSettings.self)
+                settings.pool.addresses.proxy = try context.proxy()
                 let results = try context.results(bytesMax: settings.fileBytesMax)
                 let files = try context.files()
                 do throws(BrowserPoolError) {
@@ -39,7 +41,8 @@ extension SubsystemFactory {
                 obstacle: { try $0.settings(FileSettings.self).roots.isEmpty ? "file.roots is not set" : nil }
             ) { FileJobs(definitions: try $0.files().definitions) },
             SubsystemFactory(name: "network") { context in
-                let settings = try context.settings.settings(NetworkSettings.self)
+                var settings = try context.settings.settings(NetworkSettings.self)
+                settings.addresses.proxy = try context.proxy()
                 let files = try context.files()
                 do {
                     return try NetworkSubsystem(
@@ -122,5 +125,6 @@ extension FleetConfiguration {
 extension SubsystemFactory {
     package static let builtInSettings: [any SettingGroup.Type] = [
         APISettings.self, BrowserSettings.self, FileSettings.self, NetworkSettings.self, ProcessSettings.self,
+        ProxySettings.self,
     ]
 }

@@ -24,6 +24,8 @@ package struct AddressPolicy: Sendable, Hashable {
     package let blocks: [AddressBlock]
     /// Host names in lower case. All their addresses are allowed.
     package let hosts: Set<String>
+    /// The proxy through which connections go. If it is set, ask ``route(to:port:addresses:)`` first.
+    package var proxy: OutboundProxy?
 
     /// Allows only global addresses.
     package static let globalOnly = AddressPolicy(blocks: [], hosts: [])
@@ -57,7 +59,7 @@ package struct AddressPolicy: Sendable, Hashable {
 
     /// The entry as a host name; nil if it is none. Some parsers read `127.1` or `0x7f.1` as an address. Such entries are invalid
     /// here, because the last label of a name is never a number.
-    private static func hostName(_ entry: String) -> String? {
+    static func hostName(_ entry: String) -> String? {
         let name = normal(entry)
         let labels = name.split(separator: ".", omittingEmptySubsequences: false)
         guard let last = labels.last, name.utf8.count <= 253, labels.allSatisfy(isLabel) else { return nil }
@@ -73,7 +75,7 @@ package struct AddressPolicy: Sendable, Hashable {
     }
 
     /// Lower case, without the final dot of a fully qualified name.
-    private static func normal(_ host: String) -> String {
+    static func normal(_ host: String) -> String {
         let lower = host.lowercased()
         return lower.hasSuffix(".") ? String(lower.dropLast()) : lower
     }

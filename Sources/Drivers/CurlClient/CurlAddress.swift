@@ -40,6 +40,21 @@ extension IPAddress {
 }
 
 extension CurlConfiguration {
+    /// Makes all connections follow a policy, and use its proxy.
+    ///
+    /// - Parameter onRefusal: called for each refusal, on the client's thread. It must return at once.
+    package mutating func follow(
+        _ policy: AddressPolicy, onRefusal: @escaping @Sendable (AddressKind) -> Void = { _ in }
+    ) {
+        resolveGuard = Self.guarding(by: policy, onRefusal: onRefusal)
+        guard policy.proxy != nil else { return }
+        router = { url, addresses in
+            let route = policy.route(to: url.host, port: url.port, addresses: addresses)
+            if case .refused(let kind) = route { onRefusal(kind) }
+            return route
+        }
+    }
+
     /// A guard that allows the connections that a policy allows.
     ///
     /// - Parameter onRefusal: called for each refusal, on the client's thread. It must return at once.

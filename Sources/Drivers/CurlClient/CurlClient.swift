@@ -33,6 +33,8 @@
 ///   environment.
 /// - Names are resolved on other threads (libcurl's threaded resolver). The guard checks the resolved address, not the name. So a
 ///   name that resolves to a private address is detected, on every hop.
+/// - With ``CurlConfiguration/router``, a hop first only resolves its host. Then it is refused, or it starts again, directly or
+///   through the proxy.
 /// - A request is sent once. There is one exception: if a pooled connection breaks before the first byte of the response, libcurl
 ///   sends the request again on a new one. It does that only if ``CurlRequest/isRepeatable`` is true.
 /// - Errors never contain URL paths, queries, header values or bodies, because these may contain secrets.

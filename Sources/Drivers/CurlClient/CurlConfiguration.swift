@@ -1,3 +1,4 @@
+package import AddressPolicy
 internal import Glibc
 
 /// Limits and settings of a ``CurlMulti``.
@@ -18,8 +19,11 @@ package struct CurlConfiguration: Sendable {
     package var userAgent: String
     /// Decides whether a connection to an address is allowed. It is called for every connection of every hop, on the client's
     /// thread, so it must return at once. `nil` allows all addresses. For URLs from untrusted sources, use
-    /// ``guarding(by:onRefusal:)``.
+    /// ``follow(_:onRefusal:)``.
     package var resolveGuard: (@Sendable (CurlAddress) -> Bool)?
+    /// Decides for every hop whether it goes through a proxy, from the addresses that its host has on this machine. It is called on
+    /// the client's thread. `nil` connects directly.
+    package var router: (@Sendable (CurlURL, [IPAddress]) -> AddressPolicy.Route)?
     /// Called if the client is deallocated without ``CurlMulti/close()``.
     package var onMisuse: @Sendable (String) -> Void
 

@@ -1,3 +1,4 @@
+internal import AddressPolicy
 internal import CCurl
 internal import Glibc
 internal import SystemThreads
@@ -135,7 +136,7 @@ final class CurlEngine {
         while let id = admission.startNext() {
             guard let transfer = transfers[id] else { preconditionFailure("every queued id has a transfer") }
             do throws(CurlError) {
-                try start(transfer, now)
+                try start(transfer, configuration.router == nil ? .direct : .lookup, now)
             } catch {
                 end(transfer, .failure(error))
             }
@@ -143,11 +144,11 @@ final class CurlEngine {
         load.note(admission.inFlight)
     }
 
-    private func start(_ transfer: Transfer, _ now: Nanoseconds) throws(CurlError) {
+    private func start(_ transfer: Transfer, _ mode: Easy.Mode, _ now: Nanoseconds) throws(CurlError) {
         // Always a new handle. libcurl 7.88 keeps a pointer to the last header of the previous response, although that memory was
         // freed. It writes there if the next response starts with a folded line. So any server could crash this process. Also, a
         // used handle refuses options after a failed lookup. Connections belong to the multi handle, so they can still be reused.
-        let easy = try Easy(settings: easySettings, callbackEvents: callbackEvents)
+        let easy = try Easy(mode, settings: easySettings, callbackEvents: callbackEvents)
         let left = transfer.deadline - now
         try easy.configure(
             transfer.hop, of: transfer.request, transfer: transfer.id,
@@ -175,6 +176,11 @@ final class CurlEngine {
 
     /// Handles the end of a hop: ends the transfer or follows a redirect.
     private func finished(_ transfer: Transfer, _ easy: Easy, _ code: CURLcode) {
+        if easy.mode == .lookup, let router = configuration.router {
+            _ = transfer.stopped()
+            multi.remove(easy)
+            return route(transfer, router(transfer.hop.url, easy.addresses))
+        }
         if var error = easy.error(code) {
             error.mayHaveBeenSent = error.mayHaveBeenSent || transfer.mayHaveBeenSent
             return end(transfer, .failure(error))
@@ -194,6 +200,24 @@ final class CurlEngine {
         } catch {
             var error = error
             error.mayHaveBeenSent = true
+            end(transfer, .failure(error))
+        }
+    }
+
+    /// Continues a hop after its lookup. It keeps its slot.
+    private func route(_ transfer: Transfer, _ route: AddressPolicy.Route) {
+        do throws(CurlError) {
+            switch route {
+            case .direct: try start(transfer, .direct, monotonicNow())
+            case .proxy(let proxy): try start(transfer, .proxy(proxy), monotonicNow())
+            case .refused(let kind):
+                throw CurlError(
+                    .addressRefused,
+                    "\(transfer.hop.url.origin): connections to this host are not allowed (\(kind.rawValue) address)")
+            }
+        } catch {
+            var error = error
+            error.mayHaveBeenSent = transfer.mayHaveBeenSent
             end(transfer, .failure(error))
         }
     }

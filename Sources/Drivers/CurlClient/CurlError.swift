@@ -21,6 +21,10 @@ package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
         case badRequest
         /// The guard refused every resolved address.
         case addressRefused
+        /// The proxy is down, or does not accept the credentials.
+        case proxy
+        /// The proxy's rules forbid the request.
+        case proxyRefused
         /// More redirects than ``CurlRequest/followRedirects``.
         case tooManyRedirects
         /// Too many requests are already waiting (``CurlConfiguration/maxWaiting``).
@@ -59,9 +63,9 @@ package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
     /// Whether a retry may succeed. An error in the request itself is never transient.
     package var isTransient: Bool {
         switch kind {
-        case .resolve, .connect, .timeout, .overloaded, .interrupted, .system: true
+        case .resolve, .connect, .timeout, .overloaded, .interrupted, .system, .proxy: true
         case .tls, .tooLarge, .protocolNotAllowed, .badURL, .badRequest, .addressRefused, .tooManyRedirects, .cancelled,
-            .closed, .badAnswer:
+            .closed, .badAnswer, .proxyRefused:
             false
         }
     }

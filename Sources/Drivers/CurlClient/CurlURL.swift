@@ -11,6 +11,7 @@ package struct CurlURL: Sendable, Equatable {
     package let origin: String
     /// Lower case, without the brackets of an IPv6 address.
     package let host: String
+    package let port: UInt16
     /// Host and port, such as `host:443`.
     package var authority: String { String(origin.drop { $0 != "/" }.drop { $0 == "/" }) }
     package let isHTTPS: Bool
@@ -83,6 +84,7 @@ package struct CurlURL: Sendable, Equatable {
         publicText =
             handle.part(CURLUPART_USER) == nil && handle.part(CURLUPART_PASSWORD) == nil
             ? normal : try handle.withoutCredentials()
+        self.port = number
         isHTTPS = used == .https
         let lower = host.lowercased()
         origin = "\(scheme)://\(lower):\(number)"

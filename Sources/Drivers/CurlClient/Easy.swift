@@ -13,12 +13,21 @@ final class Easy {
         var idleConnectionSeconds: Int
     }
 
+    enum Mode: Equatable {
+        case direct
+        /// Only collects the host's `addresses`, and then fails. It opens no connection.
+        case lookup
+        case proxy(OutboundProxy)
+    }
+
     private enum SocketFailure {
         case refused(CurlAddress)
         case system(errno: Int32)
     }
 
     let handle: EasyHandle
+    let mode: Mode
+    private(set) var addresses: [IPAddress] = []
     private let settings: Settings
     private(set) var transfer: UInt64 = 0
     private(set) var sink = ResponseSink(limits: .init(bodyBytes: 0, headerBytes: 0, decodes: false))
@@ -26,6 +35,7 @@ final class Easy {
     private let callbackEvents: CallbackEvents
     private let errorText: UnsafeMutablePointer<CChar>
     private var headerList: UnsafeMutablePointer<curl_slist>?
+    private var proxyHeaderList: UnsafeMutablePointer<curl_slist>?
     /// The body to send by callback, see `setBody`.
     private var upload: [UInt8] = []
     private var uploaded = 0
@@ -33,6 +43,9 @@ final class Easy {
     private var socketFailure: SocketFailure?
     private var origin = ""
     private var host = ""
+    private var isHTTPS = false
+    /// Set if the response is an error page of the proxy.
+    private var proxyFailure: ProxyFailure?
     private var connectTo: UnsafeMutablePointer<curl_slist>?
     /// Whether libcurl holds back received data because we were not ready for it.
     private(set) var hasHeldBackData = false
@@ -40,8 +53,9 @@ final class Easy {
     /// When data was last received. Updated only for requests with an idle timeout.
     private(set) var receivedAt: Nanoseconds = 0
 
-    init(settings: Settings, callbackEvents: CallbackEvents) throws(CurlError) {
+    init(_ mode: Mode, settings: Settings, callbackEvents: CallbackEvents) throws(CurlError) {
         handle = try EasyHandle()
+        self.mode = mode
         self.settings = settings
         self.callbackEvents = callbackEvents
         errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
@@ -52,6 +66,7 @@ final class Easy {
         // Otherwise libcurl would write to the freed memory while it closes the handle.
         curl_easy_reset(handle.raw)
         curl_slist_free_all(headerList)
+        curl_slist_free_all(proxyHeaderList)
         curl_slist_free_all(connectTo)
         errorText.deallocate()
     }
@@ -64,6 +79,7 @@ final class Easy {
         watchesIdleness = request.idleTimeout != nil
         origin = hop.url.origin
         host = hop.url.host
+        isHTTPS = hop.url.isHTTPS
         sink = ResponseSink(
             limits: .init(
                 bodyBytes: request.maxResponseBytes, headerBytes: settings.maxHeaderBytes,
@@ -83,6 +99,28 @@ final class Easy {
         if hop.url.isHTTPS { try setTLS(request.tls) }
         try setMethod(hop, me)
         try setHeaders(hop, offersCodings: request.acceptEncoding)
+        switch mode {
+        case .direct: break
+        case .lookup:
+            // On a pooled connection, libcurl would send the request.
+            try handle.set(CURLOPT_FRESH_CONNECT, 1)
+            try handle.set(CURLOPT_CONNECTTIMEOUT_MS, Int(OutboundProxy.lookupTimeout / .milliseconds(1)))
+        case .proxy(let proxy): try setProxy(proxy, hop)
+        }
+    }
+
+    private func setProxy(_ proxy: OutboundProxy, _ hop: Hop) throws(CurlError) {
+        try handle.set(CURLOPT_PROXY, "http://\(proxy)")
+        // Otherwise the variable no_proxy would make libcurl connect directly, without the guard.
+        try handle.set(CURLOPT_NOPROXY, "")
+        try handle.set(CURLOPT_SUPPRESS_CONNECT_HEADERS, 1)
+        guard let authorization = proxy.authorization else { return }
+        guard isHTTPS || hop.method.uppercased() != "TRACE" else {
+            throw CurlError(.badRequest, "TRACE is not allowed, because its response would show the proxy's password")
+        }
+        proxyHeaderList = curl_slist_append(nil, authorization)
+        guard proxyHeaderList != nil else { throw CurlError(.system, "out of memory for headers") }
+        try handle.check(CURLOPT_PROXYHEADER, ccurl_easy_set_list(handle.raw, CURLOPT_PROXYHEADER, proxyHeaderList))
     }
 
     private func setRules(_ hop: Hop, _ request: CurlRequest) throws(CurlError) {
@@ -229,6 +267,15 @@ final class Easy {
 
     /// The error for a libcurl result; nil if the hop succeeded.
     func error(_ code: CURLcode) -> CurlError? {
+        if let failure = failureOfProxy(code) {
+            let kind: CurlError.Kind =
+                switch failure.kind {
+                case .unusable: .proxy
+                case .refused: .proxyRefused
+                case .unreachable: .connect
+                }
+            return CurlError(kind, mayHaveBeenSent: mayHaveBeenSent, "\(origin): \(failure.message)")
+        }
         if code == CURLE_OK { return sink.isInBody ? nil : withOrigin(sink.missing) }
         if let refusal = withOrigin(sink.refusal) { return refusal }
         // libcurl refuses header lines of 100 KiB and reports that it is out of memory (since 8.6: CURLE_TOO_LARGE, 100).
@@ -257,6 +304,17 @@ final class Easy {
             code, detail: String(cString: errorText), origin: origin, mayHaveBeenSent: mayHaveBeenSent)
     }
 
+    private func failureOfProxy(_ code: CURLcode) -> ProxyFailure? {
+        guard case .proxy(let proxy) = mode, code != CURLE_OK, socketFailure == nil else { return nil }
+        if let proxyFailure { return proxyFailure }
+        let tunnelStatus = handle.long(CURLINFO_HTTP_CONNECTCODE)
+        guard tunnelStatus == 0 else { return tunnelStatus < 300 ? nil : ProxyFailure(proxy, status: tunnelStatus) }
+        // While CONNECT has no answer, a timeout can be the target's fault. Any other error is the proxy's.
+        let isTunnelBroken = isHTTPS && opened > 0 && code != CURLE_OPERATION_TIMEDOUT
+        guard !mayHaveBeenSent || isTunnelBroken else { return nil }
+        return ProxyFailure(unusable: proxy, String(cString: curl_easy_strerror(code)))
+    }
+
     /// Errors of connect(2) when this machine has run out of ports, memory or file descriptors.
     private static let ownErrors = [EADDRNOTAVAIL, ENOBUFS, ENOMEM, EMFILE, ENFILE]
 
@@ -274,6 +332,7 @@ final class Easy {
     var progress: String {
         if sink.status > 0 { return "while receiving the response (\(sink.bodyBytes) bytes of body so far)" }
         if mayHaveBeenSent { return "while waiting for the response" }
+        if case .proxy(let proxy) = mode { return "while connecting to the proxy \(proxy)" }
         if handle.microseconds(CURLINFO_CONNECT_TIME_T) > .zero { return "during the TLS handshake" }
         return handle.microseconds(CURLINFO_NAMELOOKUP_TIME_T) > .zero
             ? "while connecting" : "during the DNS lookup"
@@ -283,7 +342,12 @@ final class Easy {
 
     fileprivate func take(header line: UnsafeRawBufferPointer) -> Bool {
         noteReceived()
-        return sink.takeHeader(line)
+        guard sink.takeHeader(line) else { return false }
+        guard case .proxy(let proxy) = mode, !isHTTPS, sink.isInBody else { return true }
+        proxyFailure = ProxyFailure(proxy, status: sink.status, headers: sink.headers)
+        // The receiver must not get the proxy's page.
+        if proxyFailure != nil { sink = ResponseSink(limits: sink.limits) }
+        return proxyFailure == nil
     }
 
     /// - Returns: the result for libcurl's write callback.
@@ -320,7 +384,11 @@ final class Easy {
         let address = ccurl_socket_address(target).flatMap { IPAddress.read($0) }.map {
             CurlAddress($0.ip, port: $0.port, urlHost: host)
         }
-        if let addressGuard = settings.addressGuard {
+        if mode == .lookup {
+            if let address { addresses.append(address.ip) }
+            return CURL_SOCKET_BAD
+        }
+        if mode == .direct, let addressGuard = settings.addressGuard {
             guard let address, addressGuard(address) else {
                 if let address { socketFailure = .refused(address) }
                 return CURL_SOCKET_BAD

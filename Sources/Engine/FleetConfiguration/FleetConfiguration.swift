@@ -112,6 +112,9 @@ public struct FleetConfiguration: SettingGroup {
     /// The text of a setting, as it was written. Nil if it was not set.
     package func text(of key: String) -> String? { values.text(of: key) }
 
+    /// The environment variables that the settings were read from.
+    var environment: [String: String] { source.environment }
+
     /// The settings that every program has.
     static let ownGroups: [any SettingGroup.Type] = [
         FleetConfiguration.self, SharedSettings.self, WorkerSettings.self,

@@ -17,7 +17,7 @@ struct SettingValues: Sendable {
 
     /// Sections that `gaia` has without any feature. Other services can share its settings file and variables.
     private static let sectionsOfGaia: Set = [
-        "api", "browser", "dispatcher", "features", "file", "http", "network", "process", "retention",
+        "api", "browser", "dispatcher", "features", "file", "http", "network", "process", "proxy", "retention",
     ]
 
     init(knowing groups: [any SettingGroup.Type]) {

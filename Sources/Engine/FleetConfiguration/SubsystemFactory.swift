@@ -1,3 +1,4 @@
+import AddressPolicy
 import CoreMetrics
 import FleetModel
 import FleetObservability
@@ -32,6 +33,7 @@ package struct SubsystemFactory: Sendable {
         private let database: PostgresConfiguration?
         fileprivate var databases: [HandlerDatabase] = []
         fileprivate var resources: [any Subsystem] = []
+        private lazy var proxyWarning = settings.proxyWarning
 
         fileprivate init(settings: FleetConfiguration, metrics: any MetricsFactory, database: PostgresConfiguration?) {
             (self.settings, self.metrics, self.database) = (settings, metrics, database)
@@ -45,6 +47,13 @@ package struct SubsystemFactory: Sendable {
             let own = HandlerDatabase(database, logger: settings.logger("gaia"))
             databases.append(own)
             return { own.pool }
+        }
+
+        /// The proxy for jobs. Commands that only list job types get nil, because they may not be able to read its password.
+        package func proxy() throws -> OutboundProxy? {
+            guard database != nil else { return nil }
+            if let warning = proxyWarning.take() { settings.logger("gaia").warning("\(warning)") }
+            return try settings.proxy()
         }
 
         /// A resource that several subsystems use. It is created once, and closed after all of them.

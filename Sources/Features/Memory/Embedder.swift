@@ -59,7 +59,9 @@ struct Embedder: Sendable {
     init(_ models: [EmbeddingModel], _ settings: APISettings, metrics: any MetricsFactory) throws {
         var settings = settings
         // The operator has chosen these hosts, and no redirect is followed.
+        let proxy = settings.addresses.proxy
         settings.addresses = try AddressPolicy(allowing: models.map(\.host))
+        settings.addresses.proxy = proxy
         settings.responseBytesMax = Self.responseBytesMax
         // Bad texts fail every second call, and must not stop the calls of others. An outage fails all.
         if settings.breaker.failurePercent > 0 {

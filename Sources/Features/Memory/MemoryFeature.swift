@@ -88,10 +88,10 @@ extension FleetConfiguration {
         var memory = try settings(MemorySettings.self)
         memory.embedding.key = try secret("memory", memory.embedding.key, memory.embedding.keyFile, named: "key")
         memory.next.key = try secret("memory", memory.next.key, memory.next.keyFile, named: "next_key")
+        var api = try settings(APISettings.self)
+        if (memory.embedding.url ?? memory.next.url) != nil { api.addresses.proxy = try proxy() }
         do {
-            return try MemoryStore(
-                memory, api: settings(APISettings.self), metrics: metrics, logger: logger, isCommand: isCommand,
-                pool: pool)
+            return try MemoryStore(memory, api: api, metrics: metrics, logger: logger, isCommand: isCommand, pool: pool)
         } catch let error as InvalidSetting {
             throw ConfigurationError(error.description)
         }

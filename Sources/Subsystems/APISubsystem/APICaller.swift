@@ -305,6 +305,7 @@ struct APICaller: Sendable {
         case .resolve, .connect, .tls, .interrupted, .badAnswer: .failure
         case .timeout: request.timeout >= timeoutCountsFrom ? .failure : .nothing
         case .tooLarge, .tooManyRedirects: .success
+        case .proxy, .proxyRefused: .nothing
         case .protocolNotAllowed, .badURL, .badRequest, .addressRefused, .overloaded, .cancelled, .closed, .system:
             .nothing
         }

@@ -123,11 +123,11 @@ final class APIMetrics: Sendable {
         case "cancelled": return .cancelled
         case "api.circuit-open": return .circuit
         case "api.resolve": return .resolve
-        case "api.connect": return .connect
+        case "api.connect", "api.proxy": return .connect
         case "api.timeout": return .timeout
         case "api.tls": return .tls
         case "api.interrupted": return .interrupted
-        case "api.address-refused": return .refused
+        case "api.address-refused", "api.proxy-refused": return .refused
         case "api.too-many-redirects": return .redirect
         case "api.response-too-large", "api.too-large": return .tooLarge
         case let code where code.hasPrefix("file."): return .file

@@ -32,7 +32,7 @@ package struct APISubsystem: Subsystem {
         var configuration = CurlConfiguration(
             maxConnections: settings.connections, maxConnectionsPerHost: settings.connectionsPerHost,
             maxInFlight: settings.connections)
-        configuration.resolveGuard = CurlConfiguration.guarding(by: settings.addresses) { metrics.addressRefused($0) }
+        configuration.follow(settings.addresses) { metrics.addressRefused($0) }
         caller = APICaller(
             curl: CurlMulti(configuration),
             gate: HostGate(calls: settings.connections, callsPerHost: settings.connectionsPerHost),

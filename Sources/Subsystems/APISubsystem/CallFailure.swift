@@ -84,6 +84,8 @@ extension CurlError.Kind {
         case .badURL: "api.bad-url"
         case .badRequest: "api.bad-request"
         case .addressRefused: "api.address-refused"
+        case .proxy: "api.proxy"
+        case .proxyRefused: "api.proxy-refused"
         case .tooManyRedirects: "api.too-many-redirects"
         case .overloaded: "api.overloaded"
         case .cancelled: "cancelled"

@@ -112,9 +112,11 @@ struct BrowserAccess: Sendable {
         report.dialogsTotal = tab.dialogCount
         report.popups = tab.popupCount
         report.downloadsDenied = use.options.downloads == .save ? 0 : downloads.count
-        for failure in tab.egress.failures {
-            guard case .refused = failure.reason, report.refusedHosts.count < PageReport.refusedHostsMax else {
-                continue
+        for failure in tab.egress.failures where report.refusedHosts.count < PageReport.refusedHostsMax {
+            switch failure.reason {
+            case .refused: break
+            case .proxy(let failure) where failure.kind == .refused: break
+            default: continue
             }
             let host = String(failure.host.prefix(PageReport.textCharactersMax))
             if !report.refusedHosts.contains(host) { report.refusedHosts.append(host) }

@@ -49,6 +49,12 @@ enum BrowserFailure {
         {
             return connection(failure)
         }
+        // The browser sees an error of the outbound proxy as a connection that was closed without a response.
+        if error.contains("ERR_CONNECTION_") || error.contains("ERR_EMPTY_RESPONSE"),
+            let failure = failures.last(where: { if case .proxy = $0.reason { true } else { false } })
+        {
+            return connection(failure)
+        }
         let name = error.hasPrefix("net::") ? String(error.dropFirst(5)) : error
         let host = PageURL.host(url) ?? url
         func failure(_ kind: JobFailure.Kind, _ code: String, _ words: String) -> JobFailure {
@@ -91,6 +97,13 @@ extension BrowserFailure {
         case .notReachable(let words): JobFailure(.transient, code: "browser.connection", message: "\(host): \(words)")
         case .timeout:
             JobFailure(.transient, code: "browser.connection", message: "connecting to \(host) timed out")
+        case .proxy(let failure):
+            switch failure.kind {
+            case .unusable: JobFailure(.transient, code: "browser.proxy", message: "\(host): \(failure.message)")
+            case .refused: JobFailure(.permanent, code: "browser.proxy-refused", message: "\(host): \(failure.message)")
+            case .unreachable:
+                JobFailure(.transient, code: "browser.connection", message: "\(host): \(failure.message)")
+            }
         case .limit:
             JobFailure(
                 .permanent, code: "browser.egress-limit",

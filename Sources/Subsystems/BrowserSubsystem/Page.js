@@ -3,7 +3,72 @@
 ({
     // --- Elements
 
-    find(selector) { return document.querySelector(selector); },
+    // The first match in the document itself, or else in its open shadow roots.
+    find(selector) {
+        const found = document.querySelector(selector);
+        if (found) return found;
+        const elements = this.elements(document);
+        if (!elements.some(one => one.shadowRoot)) return null;
+        const alternatives = this.parse(selector);
+        return elements.find(one => alternatives.some(steps => this.matches(one, steps))) ?? null;
+    },
+
+    // Splits a valid selector at its combinators: 'a > b, c' gives [['a', '>', 'b'], ['c']]. A space is ''.
+    parse(selector) {
+        const tokens = /\\[\da-f]{1,6}\s?|\\.|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\s*[>+~,]\s*|\s+|./gis;
+        const alternatives = [['']];
+        let depth = 0;
+        for (const token of selector.trim().match(tokens)) {
+            const steps = alternatives.at(-1);
+            if ('(['.includes(token)) depth += 1;
+            if (')]'.includes(token)) depth -= 1;
+            if (depth > 0 || !/^[\s>+~,]/.test(token)) steps[steps.length - 1] += token;
+            else if (token.trim() === ',') alternatives.push(['']);
+            else steps.push(token.trim(), '');
+        }
+        return alternatives;
+    },
+
+    // Like Element.matches, but the content of a shadow root counts as the children of its host.
+    matches(element, steps) {
+        if (!element.matches(steps.at(-1))) return false;
+        if (steps.length === 1) return true;
+        const combinator = steps.at(-2);
+        const next = one => ['+', '~'].includes(combinator) ? one.previousElementSibling : one.parentElement ?? one.parentNode.host;
+        for (let one = next(element); one; one = next(one)) {
+            if (this.matches(one, steps.slice(0, -2))) return true;
+            if (['>', '+'].includes(combinator)) break;
+        }
+        return false;
+    },
+
+    // The children as they are rendered: a host shows its shadow root, and a slot the nodes that are assigned to it.
+    children(node) {
+        const assigned = node instanceof HTMLSlotElement ? node.assignedNodes() : [];
+        return assigned.length > 0 ? assigned : [...(node.shadowRoot ?? node).childNodes];
+    },
+
+    // An element and those around it, as they are rendered.
+    ancestors(element) {
+        const list = [];
+        for (let one = element; one instanceof Element; one = one.assignedSlot ?? one.parentElement ?? one.parentNode?.host) {
+            list.push(one);
+        }
+        return list;
+    },
+
+    // All elements under a node, in rendered order. Children that are not rendered, because they have no slot, follow the others.
+    elements(node, list = []) {
+        const unslotted = [...node.childNodes].filter(one => !one.assignedSlot);
+        for (const child of new Set([...this.children(node), ...unslotted])) {
+            if (!(child instanceof Element)) continue;
+            list.push(child);
+            this.elements(child, list);
+        }
+        return list;
+    },
+
+    shadowRoots() { return this.elements(document).map(one => one.shadowRoot).filter(Boolean); },
 
     // Scrolls an element into view, and waits until a person could use it.
     // need: enabled (it is not disabled), hit (a click in its middle reaches it).
@@ -13,7 +78,7 @@
         const end = performance.now() + milliseconds;
         let problem = { why: 'missing' };
         for (let before = null; performance.now() < end; await this.frame()) {
-            const element = document.querySelector(selector);
+            const element = this.find(selector);
             if (!element) { problem = { why: 'missing' }; before = null; continue; }
             if (!this.isVisible(element)) { problem = { why: 'hidden' }; before = null; continue; }
             if (need.enabled && element.matches(':disabled, [aria-disabled=true]')) { problem = { why: 'disabled' }; continue; }
@@ -39,9 +104,8 @@
     // The current times of the running animations of an element and its ancestors. An element that has not moved counts as still
     // only if these times have changed. Otherwise an animation can be about to start, or a busy machine has not drawn the page.
     animationTimes(element) {
-        const running = document.getAnimations().filter(one =>
-            one.playState === 'running' && one.playbackRate !== 0 && one.timeline instanceof DocumentTimeline &&
-            one.effect && one.effect.target && one.effect.target.contains(element));
+        const running = this.ancestors(element).flatMap(one => one.getAnimations()).filter(one =>
+            one.playState === 'running' && one.playbackRate !== 0 && one.timeline instanceof DocumentTimeline);
         return new Map(running.map(one => [one, one.currentTime]));
     },
 
@@ -56,7 +120,7 @@
         const look = event => {
             if (!event.isTrusted) return;
             // Check only the first event, because the page can change when it handles the click.
-            guard.isMissed ??= !this.receives(document.querySelector(selector), event.composedPath()[0]);
+            guard.isMissed ??= !this.receives(this.find(selector), event.composedPath()[0]);
             if (!guard.isMissed) return;
             event.preventDefault();
             event.stopImmediatePropagation();
@@ -84,7 +148,7 @@
     async state(selector, state, milliseconds) {
         const end = performance.now() + milliseconds;
         for (;;) {
-            const element = document.querySelector(selector);
+            const element = this.find(selector);
             const isVisible = element !== null && this.isVisible(element);
             if (state === 'attached' ? element : state === 'hidden' ? !isVisible : isVisible) return {};
             if (performance.now() >= end) return { why: state === 'hidden' ? 'visible' : element ? 'hidden' : 'missing' };
@@ -95,7 +159,7 @@
     // Waits until the page shows a text. Returns {} or {why}.
     async shows(text, milliseconds) {
         const end = performance.now() + milliseconds;
-        while (!(document.body && document.body.innerText.includes(text))) {
+        while (!(document.body && this.text(document.body).includes(text))) {
             if (performance.now() >= end) return { why: 'text' };
             await this.frame();
         }
@@ -107,9 +171,11 @@
         const end = performance.now() + milliseconds;
         let still = 0;
         const moved = () => { still = 0; };
-        document.addEventListener('scroll', moved, { capture: true, passive: true });
+        // Scroll events do not leave their shadow root.
+        const roots = [document, ...this.shadowRoots()];
+        for (const root of roots) root.addEventListener('scroll', moved, { capture: true, passive: true });
         for (; still < 4 && performance.now() < end; still++) await this.frame();
-        document.removeEventListener('scroll', moved, { capture: true });
+        for (const root of roots) root.removeEventListener('scroll', moved, { capture: true });
         return {};
     },
 
@@ -141,8 +207,9 @@
     hit(point) {
         let element = document.elementFromPoint(point.x, point.y);
         while (element && element.shadowRoot) {
-            const inner = element.shadowRoot.elementFromPoint(point.x, point.y);
-            if (!inner || inner === element) break;
+            // Text in a slot belongs to the host. The next element in the list is the one that shows the text.
+            const inner = element.shadowRoot.elementsFromPoint(point.x, point.y).find(one => one !== element);
+            if (!this.ancestors(inner).includes(element)) break;
             element = inner;
         }
         return element;
@@ -150,14 +217,11 @@
 
     // Whether a click on `hit` reaches the element: it is the element, inside it, or inside its label.
     receives(element, hit) {
-        if (!element) return false;
-        for (let one = hit; one; one = one.parentNode || one.host) if (one === element) return true;
-        const label = hit && hit.closest && hit.closest('label');
-        return Boolean(label && label.control === element);
+        return this.ancestors(hit).some(one => one === element || (one instanceof HTMLLabelElement && one.control === element));
     },
 
     // Whether it is a link with the attribute `download`. The browser then downloads a file without any event in the page.
-    saves(hit) { return Boolean(hit && hit.closest && hit.closest('a[href][download], area[href][download]')); },
+    saves(hit) { return this.ancestors(hit).some(one => one.matches('a[href][download], area[href][download]')); },
 
     describe(element) {
         if (!element) return 'nothing';
@@ -166,14 +230,16 @@
     },
 
     focus(selector) {
-        const element = document.querySelector(selector);
+        const element = this.find(selector);
         element.focus();
         return element === element.getRootNode().activeElement;
     },
 
     // Selects the whole content of a field, so that typing replaces it.
     selectAll(selector) {
-        const element = document.querySelector(selector);
+        let element = this.find(selector);
+        // A host can pass the focus on to a field in its shadow root.
+        while (element.shadowRoot?.activeElement) element = element.shadowRoot.activeElement;
         if (typeof element.select === 'function') element.select();
         else getSelection().selectAllChildren(element);
         return Boolean(element.value ?? element.textContent);
@@ -181,7 +247,7 @@
 
     // Selects options by value or by text. Returns {values}, or {why, missing}.
     choose(selector, wanted) {
-        const element = document.querySelector(selector);
+        const element = this.find(selector);
         if (!(element instanceof HTMLSelectElement)) return { why: 'no-select' };
         if (!element.multiple && wanted.length !== 1) return { why: 'not-multiple' };
         const options = wanted.map(text => [...element.options].find(
@@ -197,7 +263,7 @@
 
     // The position of an iframe's content in this frame's viewport. how.scrolls: scroll the iframe into view first.
     frameOffset(selector, how) {
-        const element = document.querySelector(selector);
+        const element = this.find(selector);
         const isInside = ({ x, y, right, bottom }) => x >= 0 && y >= 0 && right <= innerWidth && bottom <= innerHeight;
         if (how.scrolls && !isInside(element.getBoundingClientRect())) {
             element.scrollIntoView({ block: 'center', inline: 'center', behavior: 'instant' });
@@ -218,7 +284,7 @@
     collect(want, inline) {
         const navigation = performance.getEntriesByType('navigation')[0];
         const page = { url: location.href, title: document.title.toWellFormed(), status: navigation?.responseStatus ?? 0 };
-        if (want.text) page.text = this.keep('text', document.body ? document.body.innerText : '', inline);
+        if (want.text) page.text = this.keep('text', document.body ? this.text(document.body) : '', inline);
         if (want.html) page.html = this.keep('html', this.markup(), inline);
         if (want.links) page.links = this.links();
         if (want.timings && navigation) page.timings = {
@@ -230,9 +296,87 @@
         return page;
     },
 
+    // The text that an element shows. innerText leaves out shadow roots, so for them its rules are repeated here:
+    // https://html.spec.whatwg.org/multipage/dom.html#rendered-text-collection-steps
+    text(element) {
+        const hasShadow = [element, ...this.elements(element)].some(one => one.shadowRoot || one instanceof HTMLSlotElement);
+        if (!hasShadow) return element.innerText ?? '';
+        const pieces = [];
+        this.collectText(element, null, pieces);
+        let text = '', breaks = 0, hasSpace = false, isLineStart = true;
+        for (const piece of pieces) {
+            if (piece === null) { hasSpace = !isLineStart; continue; }
+            if (typeof piece === 'number') { breaks = Math.max(breaks, piece); hasSpace = false; isLineStart = true; continue; }
+            const more = (hasSpace && piece !== '\n' ? ' ' : '') + piece;
+            if (more) { text += (text ? '\n'.repeat(breaks) : '') + more; breaks = 0; }
+            hasSpace = false;
+            isLineStart = piece.endsWith('\n');
+        }
+        return text;
+    },
+
+    // Adds pieces for a node. A number ends the line, and asks for that many line breaks. null is a space that counts only between
+    // two strings of a line. '' is something without text that takes room in a line, such as an image.
+    collectText(node, parentStyle, pieces) {
+        if (node instanceof Text) return this.collectWords(node, parentStyle, pieces);
+        if (!(node instanceof Element)) return;
+        const style = getComputedStyle(node), display = style.display, isShown = style.visibility === 'visible';
+        if (display !== 'contents' && !node.checkVisibility()) return;
+        const isInline = /^(inline|contents|ruby|math)/.test(display);
+        const isBox = display.startsWith('inline-') || node.matches('img, svg, video, audio, canvas, iframe, embed, object');
+        const breaks = !isShown ? 0 : node.localName === 'p' ? 2 : isInline || /^table-(?!caption)/.test(display) ? 0 : 1;
+        if (isInline && isBox) pieces.push('');
+        if (!isInline || isBox || breaks) pieces.push(breaks);
+        if (node instanceof HTMLBRElement && isShown) pieces.push('\n');
+        if (node instanceof HTMLSelectElement && isShown) for (const option of node.options) pieces.push(1, option.text, 1);
+        else if (style.contentVisibility !== 'hidden') {
+            const isClosed = node instanceof HTMLDetailsElement && !node.open;
+            for (const child of this.children(node)) if (!isClosed || child instanceof Element) this.collectText(child, style, pieces);
+        }
+        if (!isInline || isBox || breaks) pieces.push(breaks);
+        if (isInline && isBox) pieces.push('');
+        if (isShown && display === 'table-cell' && this.isFollowed(node, display)) pieces.push('\t', 0);
+        if (isShown && display === 'table-row' && this.isFollowed(node, display)) pieces.push('\n');
+    },
+
+    // Whether another cell follows a cell in its row, or another row follows a row in its table.
+    isFollowed(element, display) {
+        const holder = display === 'table-cell' ? /^table-row$/ : /^(inline-)?table$/;
+        const around = this.ancestors(element).slice(1);
+        const last = node => {
+            for (const child of this.children(node).reverse()) {
+                const own = child instanceof Element ? getComputedStyle(child).display : 'none';
+                const found = own === display ? child : /^contents$|-group$/.test(own) ? last(child) : null;
+                if (found) return found;
+            }
+        };
+        return last(around.find(one => holder.test(getComputedStyle(one).display)) ?? around[0] ?? element) !== element;
+    },
+
+    collectWords(node, style, pieces) {
+        if (style.visibility !== 'visible') return;
+        // Some elements do not render their text, such as <textarea> and <video>.
+        const range = new Range();
+        range.selectNodeContents(node);
+        if (/\S/.test(node.data) && range.getClientRects().length === 0) return;
+        let text = node.data;
+        if (style.textTransform === 'uppercase') text = text.toUpperCase();
+        if (style.textTransform === 'lowercase') text = text.toLowerCase();
+        if (style.textTransform === 'capitalize') text = text.replace(/(?<![\p{L}\p{N}'’])\p{L}/gu, one => one.toUpperCase());
+        if (['preserve', 'break-spaces'].includes(style.whiteSpaceCollapse)) {
+            if (range.getClientRects().length > 0) pieces.push(text);
+            return;
+        }
+        if (style.whiteSpaceCollapse === 'collapse') text = text.replaceAll('\n', ' ');
+        for (const piece of text.split(/([ \t\r]+|\n)/)) if (piece) pieces.push(/^[ \t\r]/.test(piece) ? null : piece);
+    },
+
+    // Open shadow roots appear as <template shadowrootmode="open">.
     markup() {
         const type = document.doctype ? new XMLSerializer().serializeToString(document.doctype) + '\n' : '';
-        return type + (document.documentElement ? document.documentElement.outerHTML : '');
+        const root = document.documentElement, shadowRoots = this.shadowRoots();
+        if (shadowRoots.length === 0) return type + (root ? root.outerHTML : '');
+        return type + root.cloneNode(false).outerHTML.replace(/<\/[^<]*$/, end => root.getHTML({ shadowRoots }) + end);
     },
 
     keep(name, text, inline) {
@@ -252,15 +396,12 @@
 
     // The first thousand links, and the total number.
     links() {
-        const list = [];
-        for (const link of document.links) {
-            if (list.length === 1000) break;
-            list.push({
-                url: link.href.slice(0, 2000).toWellFormed(),
-                text: (link.innerText ?? '').trim().slice(0, 200).toWellFormed(),
-            });
-        }
-        return { list, total: document.links.length };
+        const links = this.elements(document).filter(one => one instanceof HTMLElement && one.matches('a[href], area[href]'));
+        const list = links.slice(0, 1000).map(link => ({
+            url: link.href.slice(0, 2000).toWellFormed(),
+            text: this.text(link).trim().slice(0, 200).toWellFormed(),
+        }));
+        return { list, total: links.length };
     },
 
     // The size of the whole page, in CSS pixels.

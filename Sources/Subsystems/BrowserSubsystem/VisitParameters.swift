@@ -22,7 +22,7 @@ package struct VisitParameters: JobParameters {
 
     /// What the output can have in addition to title, status and final URL.
     package enum Want: String, Codable, Sendable, CaseIterable {
-        /// The visible text (`innerText`).
+        /// The visible text (`innerText`), including that of open shadow roots.
         case text
         /// The current document, not the one that the server sent.
         case html

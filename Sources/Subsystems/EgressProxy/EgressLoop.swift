@@ -11,6 +11,8 @@ final class EgressLoop: @unchecked Sendable {
     private let user: UInt32
     private let connectionsMax: Int
     private let names: NameResolver
+    /// Resolves the outbound proxy's name. That must not wait behind public names, for which no answer may come.
+    private lazy var proxyNames = NameResolver(threads: 1, waitingMax: connectionsMax)
     private let poller = Poller.required()
     private var listeners: [UInt64: EgressListener] = [:]
     private var connections: [UInt64: ProxiedConnection] = [:]
@@ -69,8 +71,13 @@ final class EgressLoop: @unchecked Sendable {
             Glibc.close(listener.descriptor)
             for connection in Array(connections.values) where connection.listener === listener { close(connection) }
         case .resolved(let id, let addresses):
+            guard let connection = connections[id], case .resolving = connection.stage, connection.outbound == nil
+            else { return }
+            route(connection, addresses)
+            update(connection)
+        case .proxyResolved(let id, let addresses):
             guard let connection = connections[id], case .resolving = connection.stage else { return }
-            connectToAllowed(connection, addresses)
+            tryNext(connection, addresses, .noName)
             update(connection)
         case .close(let continuation):
             isClosing = true
@@ -148,6 +155,7 @@ final class EgressLoop: @unchecked Sendable {
         nextSweep = now + Self.sweepInterval
         for connection in Array(connections.values) where connection.deadline <= now {
             switch connection.stage {
+            case .resolving where now < connection.connectDeadline: route(connection, nil)
             case .resolving: fail(connection, .timeout)
             case .connecting(let rest, _): tryNext(connection, rest, .timeout)
             case .handshake, .relaying, .ending:
@@ -184,11 +192,31 @@ final class EgressLoop: @unchecked Sendable {
     }
 
     private func resolve(_ connection: ProxiedConnection) {
-        if let address = IPAddress(connection.host) { return connectToAllowed(connection, [address]) }
-        connection.stage = .resolving
+        if let address = IPAddress(connection.host) { return route(connection, [address]) }
+        let hasProxy = connection.listener.policy.proxy != nil
+        connection.stage = .resolving(until: hasProxy ? .now + OutboundProxy.lookupTimeout : connection.connectDeadline)
         let id = connection.id
         let isAsked = names.resolve(connection.host) { [inbox] addresses in inbox.post(.resolved(id, addresses)) }
         if !isAsked { fail(connection, .limit) }
+    }
+
+    /// - Parameter addresses: the host's addresses; nil if the lookup has not ended in time.
+    private func route(_ connection: ProxiedConnection, _ addresses: [IPAddress]?) {
+        switch connection.listener.policy.route(to: connection.host, port: connection.port, addresses: addresses ?? [])
+        {
+        case .refused(let kind): fail(connection, .refused(kind))
+        case .direct:
+            connection.stage = .resolving(until: connection.connectDeadline)
+            if let addresses { connectToAllowed(connection, addresses) }
+        case .proxy(let proxy):
+            // Browsers wait for our reply. Bytes that another client has sent early would bypass the handshake.
+            guard connection.remote.unsent.isEmpty else { return end(connection, saying: []) }
+            connection.outbound = ProxyHandshake(proxy, host: connection.host, port: connection.port)
+            connection.stage = .resolving(until: connection.connectDeadline)
+            let id = connection.id
+            let isAsked = proxyNames.resolve(proxy.host) { [inbox] in inbox.post(.proxyResolved(id, $0)) }
+            if !isAsked { fail(connection, .limit) }
+        }
     }
 
     private func connectToAllowed(_ connection: ProxiedConnection, _ addresses: [IPAddress]) {
@@ -213,7 +241,7 @@ final class EgressLoop: @unchecked Sendable {
         var addresses = addresses[...]
         var reason = reason
         while let address = addresses.popFirst() {
-            let descriptor = Sockets.connect(address, port: connection.port)
+            let descriptor = Sockets.connect(address, port: connection.outbound?.proxy.port ?? connection.port)
             guard descriptor >= 0 else {
                 reason = .notReachable(String(cString: strerror(errno)))
                 continue
@@ -250,16 +278,17 @@ final class EgressLoop: @unchecked Sendable {
     }
 
     private func fail(_ connection: ProxiedConnection, _ reason: EgressFailure.Reason) {
-        connection.listener.failed(EgressFailure(host: connection.host, port: connection.port, reason: reason))
+        let reported = connection.outbound.map { reason.blaming($0.proxy) } ?? reason
+        connection.listener.failed(EgressFailure(host: connection.host, port: connection.port, reason: reported))
         let reply: SocksHandshake.Reply =
             switch reason {
             case .refused: .notAllowed
             case .noName: .hostUnreachable
             case .notReachable: .connectionRefused
             case .timeout: .timeout
-            case .limit: .failed
+            case .limit, .proxy: .failed
             }
-        end(connection, saying: reply.bytes)
+        end(connection, saying: connection.wasOpen ? [] : reply.bytes)
     }
 
     private func end(_ connection: ProxiedConnection, saying answer: [UInt8]) {
@@ -275,15 +304,33 @@ final class EgressLoop: @unchecked Sendable {
         write(&connection.client)
         write(&connection.remote)
         var isWithinLimits = true
-        if connection.remote.unsent.isEmpty, let bytes = read(&connection.client) {
+        if connection.remote.unsent.isEmpty, connection.outbound?.stage != .tunnel, let bytes = read(&connection.client)
+        {
             isWithinLimits = connection.listener.countBytes(sent: bytes.count) && isWithinLimits
             connection.lastActivity = .now
-            forward(bytes, &connection.remote)
+            if let translated = connection.outbound?.take(fromClient: bytes) {
+                connection.remote.unsent += translated
+            } else {
+                forward(bytes, &connection.remote)
+            }
         }
         if connection.client.unsent.isEmpty, let bytes = read(&connection.remote) {
             isWithinLimits = connection.listener.countBytes(received: bytes.count) && isWithinLimits
             connection.lastActivity = .now
-            forward(bytes, &connection.client)
+            do {
+                if let (forClient, forProxy) = try connection.outbound?.take(fromProxy: bytes) {
+                    connection.client.unsent += forClient
+                    connection.remote.unsent += forProxy
+                    if connection.outbound?.stage == .done { connection.outbound = nil }
+                } else {
+                    forward(bytes, &connection.client)
+                }
+            } catch {
+                return fail(connection, .proxy(error))
+            }
+        }
+        if connection.remote.hasEnded, connection.outbound?.stage == .tunnel {
+            return fail(connection, .notReachable("it closed the connection"))
         }
         forwardEnd(of: connection.client, to: &connection.remote)
         forwardEnd(of: connection.remote, to: &connection.client)

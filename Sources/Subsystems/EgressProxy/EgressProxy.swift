@@ -22,6 +22,9 @@ import Synchronization
 /// Why SOCKS: the proxy sees host and port, and after that only bytes. It parses no HTTP, so it cannot parse it differently than
 /// the server. It has no keys and never answers in place of a server: a failed connection is an error to the page.
 ///
+/// If the policy has an outbound proxy, connections go there instead of to the checked address. ``ProxyHandshake`` then reads the
+/// first request and the head of its answer. The browser never gets that proxy's address or password.
+///
 /// Why a port for each listener: browsers send no user name with SOCKS, so the port identifies the tab. Other users of the
 /// machine can connect to it too. The proxy asks the kernel which user opened a connection, and closes those of other users.
 package final class EgressProxy: Sendable {
@@ -86,5 +89,7 @@ enum EgressMessage: Sendable {
     case closeListener(UInt64)
     /// The addresses of the host for a waiting connection.
     case resolved(UInt64, [IPAddress])
+    /// The addresses of the outbound proxy for a waiting connection.
+    case proxyResolved(UInt64, [IPAddress])
     case close(CheckedContinuation<Void, Never>?)
 }

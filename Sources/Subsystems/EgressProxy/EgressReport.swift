@@ -13,6 +13,18 @@ package struct EgressFailure: Sendable, Hashable {
         case timeout
         /// The limit on connections or bytes is reached.
         case limit
+        /// It did not get through the outbound proxy.
+        case proxy(ProxyFailure)
+
+        /// The reason for a connection that went to the outbound proxy, and not to its host.
+        func blaming(_ proxy: OutboundProxy) -> Reason {
+            switch self {
+            case .noName: .proxy(ProxyFailure(unusable: proxy, "its name cannot be resolved"))
+            case .notReachable(let words): .proxy(ProxyFailure(unusable: proxy, words))
+            case .timeout: .proxy(ProxyFailure(unusable: proxy, "connecting timed out"))
+            case .refused, .limit, .proxy: self
+            }
+        }
     }
 
     /// The name or address that the client sent. Do not trust it.

@@ -5,8 +5,8 @@ import Glibc
 final class ProxiedConnection {
     enum Stage {
         case handshake(SocksHandshake)
-        /// The host is being resolved.
-        case resolving
+        /// The host is being resolved, or the outbound proxy's.
+        case resolving(until: ContinuousClock.Instant)
         /// Connecting to an allowed address. If it fails, `rest` is tried next.
         case connecting(rest: [IPAddress], until: ContinuousClock.Instant)
         case relaying
@@ -37,6 +37,8 @@ final class ProxiedConnection {
     var stage = Stage.handshake(SocksHandshake())
     var host = ""
     var port: UInt16 = 0
+    /// Set if it goes through an outbound proxy, until that has answered.
+    var outbound: ProxyHandshake?
     /// When the connection to the server must be open.
     let connectDeadline: ContinuousClock.Instant
     var lastActivity: ContinuousClock.Instant
@@ -66,8 +68,8 @@ final class ProxiedConnection {
     /// When to close it if nothing happens before.
     var deadline: ContinuousClock.Instant {
         switch stage {
-        case .handshake, .resolving, .ending: connectDeadline
-        case .connecting(_, let until): until
+        case .handshake, .ending: connectDeadline
+        case .resolving(let until), .connecting(_, let until): until
         case .relaying: lastActivity + listener.limits.idleTimeout
         }
     }
@@ -75,6 +77,7 @@ final class ProxiedConnection {
     var clientWants: (reads: Bool, writes: Bool) {
         switch stage {
         case .handshake: (!client.hasEnded, !client.unsent.isEmpty)
+        case .relaying where outbound?.stage == .tunnel: (false, !client.unsent.isEmpty)
         case .relaying: (!client.hasEnded && !remote.isBroken && remote.unsent.isEmpty, !client.unsent.isEmpty)
         case .ending: (false, !client.unsent.isEmpty)
         // Data that it sends early stays in its socket until then.

@@ -37,6 +37,8 @@ extension JobFailure {
             case .badURL: "network.bad-url"
             case .badRequest: "network.bad-request"
             case .addressRefused: "network.address-refused"
+            case .proxy: "network.proxy"
+            case .proxyRefused: "network.proxy-refused"
             case .tooManyRedirects: "network.too-many-redirects"
             case .overloaded: "network.overloaded"
             case .cancelled: "cancelled"

@@ -52,10 +52,11 @@ package struct NetworkSubsystem: Subsystem {
         resolver = Resolver(
             settings.resolver { metrics.count($0) }, readiness)
         prober = Prober(readiness, try TLSContext(caFile: settings.caFile))
-        curl = CurlMulti(
-            CurlConfiguration(
-                maxConnections: settings.connections, maxConnectionsPerHost: settings.connections,
-                maxInFlight: settings.connections, resolveGuard: CurlConfiguration.guarding(by: settings.addresses)))
+        var configuration = CurlConfiguration(
+            maxConnections: settings.connections, maxConnectionsPerHost: settings.connections,
+            maxInFlight: settings.connections)
+        configuration.follow(settings.addresses)
+        curl = CurlMulti(configuration)
         semaphore = Semaphore(permits: settings.connections, waitingMax: settings.waitingMax)
         partials = PartialFiles(roots: roots, threads: threads, keptFor: settings.partialsKeptFor)
     }

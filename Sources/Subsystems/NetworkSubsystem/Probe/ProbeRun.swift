@@ -49,6 +49,9 @@ extension NetworkSubsystem {
             last = (nil, error)
         }
         metrics.probed(.unreachable)
+        if settings.addresses.proxy != nil {
+            last.error = NetworkError(last.error.kind, "\(last.error.message); probes do not use the proxy")
+        }
         if let require = parameters.require, require != .nothing { throw JobFailure(last.error) }
         return ProbeOutput(
             host: parameters.host, port: parameters.port, reachable: false, address: last.endpoint?.description,
