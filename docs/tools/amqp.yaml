@@ -131,6 +131,7 @@ components:
     enqueueRequest:
       summary: Jobs and schedules, with an answer for each. At most 100 can be schedules.
       <<: *request
+      headers: {$ref: "#/components/schemas/RequestHeaders"}
       payload:
         type: object
         required: [jobs]
@@ -277,15 +278,25 @@ components:
       properties: &trace
         traceparent: {type: string, description: "W3C trace context. It is passed on to spans, results and events."}
         timestamp_in_ms: {type: integer, description: "When the message was published, in milliseconds since 1970."}
+    RequestHeaders:
+      type: object
+      description: A delay or an expiry applies to each job of the request.
+      properties: &times
+        <<: *trace
+        x-gaia-delay-ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
+        x-delay: {type: integer, minimum: -315360000000, maximum: 315360000000, description: The same. A negative value is no delay.}
+        x-gaia-expires-at:
+          type: [string, integer]
+          description: When the job expires if it has not started, in RFC 3339 or in milliseconds since 1970.
     JobHeaders:
       type: object
-      description: Send numbers as integers, not as text.
+      description: A number can also be sent as text. Any other header that starts with `x-gaia-` is refused.
       dependencies:
         x-gaia-group-failure: [x-gaia-group]
         x-gaia-debounce-ms: [x-gaia-group]
         x-gaia-debounce-max-ms: [x-gaia-debounce-ms]
       properties:
-        <<: *trace
+        <<: *times
         x-gaia-subject: {<<: *short, description: "The customer, user or class that the job is for."}
         x-gaia-deadline-ms: {$ref: "#/components/schemas/Milliseconds", description: "The time for all attempts, from the first claim."}
         x-gaia-max-attempts: {$ref: "#/components/schemas/MaxAttempts"}
@@ -326,6 +337,8 @@ components:
           app_id: {<<: *short, description: The name of your service.}
           content_type: {const: application/json}
           delivery_mode: {const: 2, description: The message survives a restart of the broker.}
+        priority: {type: integer, minimum: 0, maximum: 100, description: The same as `x-gaia-priority`.}
+        expiration: {type: string, description: The job expires after this many milliseconds. Prefer `x-gaia-expires-at`.}
         timestamp: {type: integer, description: "When the message was published, in seconds since 1970."}
     RequestProperties:
       type: object

@@ -9,6 +9,7 @@ jobs:
   deadline: [permanent, The job did not finish before its deadline.]
   erased: [cancelled, The person that the job was for has been erased.]
   error: [any, The handler gave no code.]
+  expired: [permanent, The job did not start before its expiry.]
   lesson.closed: [permanent, The lesson of the task is closed. Open it with `gaia lesson open`.]
   limit.busy: [throttled, A limit is used up. The job waits for it.]
   limit.closed: [throttled, A limit is closed for the whole fleet. The job waits until it opens.]

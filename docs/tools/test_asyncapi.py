@@ -189,6 +189,7 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
     }
     headers = {f"x-gaia-{name.replace('_', '-')}": value for name, value in options.items()}
     headers |= {"x-gaia-deadline-ms": 600_000, "traceparent": TRACEPARENT, "timestamp_in_ms": 1}
+    headers |= {"x-delay": 1, "x-gaia-delay-ms": 1, "x-gaia-expires-at": "2999-01-01T00:00:00Z"}
     assert headers.keys() == SCHEMAS["JobHeaders"]["properties"].keys()
     type = f"{rig.subsystem}.echo.v1"
     service.send("orderedJobs", "all", {}, type, headers, correlation_id="mine", app_id="shop", content_type="application/json")

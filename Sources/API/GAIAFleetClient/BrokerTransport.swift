@@ -169,10 +169,8 @@ package final class BrokerTransport: JobTransport {
         var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
         var reports = isDirect.map { $0 ? EnqueueReport(now.removeFirst()) : later.removeFirst() }
         for (index, ticket) in tickets.enumerated() where reports[index].isSafe {
-            // A repeat does not start a delayed job early, because the ledger has the job by now. For a duplicate, the dispatcher
-            // keeps only the first sender's `reply_to`, so only a repeat gets the result.
-            pending.confirmed(
-                ticket, again: documents[index].job.message(), isLost: reports[index].status == "duplicate")
+            // A repeat does not start a delayed job early, because the ledger has the job by now.
+            pending.confirmed(ticket, again: documents[index].job.message())
             reports[index].result = { [pending] limit in try await pending.reply(to: ticket, within: limit) }
         }
         return reports

@@ -4,6 +4,8 @@ import FleetModel
 public struct JobOptions: Sendable, Equatable {
     /// How long to wait before the job runs. A delay needs a running dispatcher.
     public var delay: Duration?
+    /// When the job expires if it has not started. It must be after the delay, and needs a running dispatcher.
+    public var expiry: JobExpiry?
     /// How long the job may take in total, from its first claim.
     public var deadline: Duration?
     /// The maximum number of attempts, from 1 to 1,000.
@@ -26,13 +28,14 @@ public struct JobOptions: Sendable, Equatable {
 
     /// Creates options. They are checked when the job is sent.
     public init(
-        delay: Duration? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil, backoff: Backoff? = nil,
+        delay: Duration? = nil, expiry: JobExpiry? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
+        backoff: Backoff? = nil,
         isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil, subject: String? = nil,
         run: String? = nil, after: [Upstream] = []
     ) {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
         (self.backoff, self.isUrgent, self.subject, self.after) = (backoff, isUrgent, subject, after)
-        (self.priority, self.group, self.run) = (priority, group, run)
+        (self.priority, self.group, self.run, self.expiry) = (priority, group, run, expiry)
     }
 
     /// Checks and encodes the parameters.
@@ -46,7 +49,7 @@ public struct JobOptions: Sendable, Equatable {
             throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
         }
         (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
-        (job.isUrgent, job.producer) = (isUrgent, producer)
+        (job.isUrgent, job.producer, job.expiry) = (isUrgent, producer, expiry)
         (job.priority, job.group, job.run) = (priority, group, run)
         return job
     }

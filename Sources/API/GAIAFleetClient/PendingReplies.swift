@@ -58,15 +58,13 @@ final class PendingReplies: Sendable {
 
     /// The fleet has confirmed the message of this ticket.
     ///
-    /// - Parameters:
-    ///   - again: the message that asks for the reply again.
-    ///   - isLost: whether it is already certain that no reply will come.
-    func confirmed(_ ticket: Ticket, again: AMQPMessage, isLost: Bool = false) {
+    /// - Parameter again: the message that asks for the reply again.
+    func confirmed(_ ticket: Ticket, again: AMQPMessage) {
         let id = ticket.id
         let mustRepeat = state.withLock { state in
             guard case .sending(let generation) = state.entries[id] else { return false }
-            state.entries[id] = .sent(again, generation: isLost ? 0 : generation)
-            return isLost || generation < state.generation
+            state.entries[id] = .sent(again, generation: generation)
+            return generation < state.generation
         }
         if mustRepeat { losses.notify() }
     }

@@ -66,6 +66,10 @@ package struct DeadLetter: Sendable {
     package var original: AMQPMessage? {
         if delivery.flaws.contains(.oversize) { return nil }
         var properties = delivery.properties
+        // The job keeps its expiry. An invalid header stays as it is, and whoever gets the message refuses it.
+        if properties.expiration != nil, let expiry = try? delivery.jobExpiry() {
+            properties.headers[JobHeader.expiresAt] = expiry.header
+        }
         properties.expiration = nil
         properties.userID = nil
         let ours: Set<String> = [

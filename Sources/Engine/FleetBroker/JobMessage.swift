@@ -1,8 +1,13 @@
 import AMQPClient
 import FleetModel
+import FoundationEssentials
 
 /// The headers that the fleet reads and writes.
 package enum JobHeader {
+    package static let delay = "x-gaia-delay-ms"
+    /// The name that RabbitMQ's plugin for delayed messages uses.
+    package static let pluginDelay = "x-delay"
+    package static let expiresAt = "x-gaia-expires-at"
     package static let deadline = "x-gaia-deadline-ms"
     package static let attemptsMax = "x-gaia-max-attempts"
     package static let backoff = "x-gaia-backoff"
@@ -26,6 +31,14 @@ package enum JobHeader {
     package static let shortened = "x-gaia-shortened"
     /// Why a job from the ledger cannot be sent. The message has no payload and only reports this.
     package static let flaw = "x-gaia-flaw"
+    /// How often a job without a queue was published again.
+    package static let rerouted = "x-gaia-rerouted"
+
+    /// The options that an enqueue request can give to all its jobs.
+    package static let times = [delay, pluginDelay, expiresAt]
+    /// All options of a job.
+    static let options =
+        times + [deadline, attemptsMax, backoff, subject, run, priority, group, groupFailure, debounce, debounceMax]
 }
 
 extension AMQPDelivery {
@@ -39,7 +52,7 @@ extension AMQPDelivery {
 
     /// When the message was published, in milliseconds since 1970, if it says so. Impossible times are ignored.
     package var publishedAt: Int64? {
-        if case .int(let time) = properties.headers[JobHeader.publishedAt] { return 0..<1 << 50 ~= time ? time : nil }
+        if let time = properties.headers[JobHeader.publishedAt]?.wholeNumber { return 0..<1 << 50 ~= time ? time : nil }
         return properties.timestamp.flatMap { $0 < 1 << 40 ? Int64($0) * 1_000 : nil }
     }
 
@@ -48,6 +61,94 @@ extension AMQPDelivery {
         guard case .string(let text) = properties.headers[JobHeader.traceparent], Job.flaw(inShortText: text) == nil
         else { return nil }
         return text
+    }
+
+    /// Refuses a header that looks like one of the fleet's, and that nothing would read. Other headers are the producer's own.
+    ///
+    /// - Parameter options: the headers that this kind of message can have.
+    package func checkHeaders(allowing options: [String]) throws(Rejection) {
+        for name in properties.headers.keys where name.utf8.first.map({ $0 | 0x20 }) == UInt8(ascii: "x") {
+            if options.contains(name) || isNoteOfFleet(name) { continue }
+            let spelling = String(name.lowercased().map { $0 == "_" ? "-" : $0 })
+            guard spelling.starts(with: "x-gaia") || spelling == JobHeader.pluginDelay else { continue }
+            let closest = JobHeader.options.closest(to: spelling, mistakesMax: AMQPProperties.textBytesMax) ?? ""
+            let flaw =
+                closest == name
+                ? "does not apply to this message; a request has such options as members of its jobs"
+                : "is unknown; the closest name is \(closest)"
+            throw Rejection(.malformed, "the header \(name) \(flaw)")
+        }
+    }
+
+    /// Whether the fleet has added this header. An operator can move a dead letter back with all its headers.
+    private func isNoteOfFleet(_ name: String) -> Bool {
+        switch name {
+        case JobHeader.parkedAt, JobHeader.rerouted, JobHeader.shortened, JobHeader.reason: true
+        case JobHeader.error, JobHeader.queue, JobHeader.worker: properties.headers[JobHeader.reason] != nil
+        default: false
+        }
+    }
+
+    /// The delay that the headers ask for. It counts from when the ledger stores the job, so a redelivery or a repeat adds nothing.
+    ///
+    /// - Parameter expiry: the job's. A job that has expired in its queue gets no delay, so that it ends at once and is not refused.
+    package func delay(before expiry: JobExpiry?) throws(Rejection) -> Duration? {
+        let longest = JobDocument.delayMax.milliseconds
+        let own = try number(JobHeader.delay, 0...longest)
+        // The plugin negates its header when it has delayed a message.
+        let plugin = try number(JobHeader.pluginDelay, -longest...longest).map { max($0, 0) }
+        guard let delay = own ?? plugin else { return nil }
+        guard delay == plugin ?? delay else {
+            throw Rejection(
+                .malformed, "the headers \(JobHeader.delay) and \(JobHeader.pluginDelay) differ; send only one")
+        }
+        let hasExpired = expiry.map { $0.time <= WallClock.milliseconds } ?? false
+        return delay == 0 || hasExpired ? nil : .milliseconds(delay)
+    }
+
+    /// The time in the header ``JobHeader/expiresAt``.
+    package func expiry() throws(Rejection) -> JobExpiry? {
+        guard let value = properties.headers[JobHeader.expiresAt] else { return nil }
+        if case .string(let text) = value, let date = RFC3339.date(text) { return .at(date) }
+        if case .timestamp(let seconds) = value { return .at(Date(timeIntervalSince1970: Double(seconds))) }
+        guard let time = value.wholeNumber, JobExpiry.headerTimes.contains(time) else {
+            throw Rejection(
+                .malformed,
+                "the header \(JobHeader.expiresAt) must be a time such as 2027-01-31T08:00:00Z, or milliseconds since 1970"
+            )
+        }
+        return .at(Date(timeIntervalSince1970: Double(time) / 1_000))
+    }
+
+    /// The earlier of that time and the property `expiration`. The broker applies the property only while it has the message, and
+    /// does not say how much of it is left.
+    func jobExpiry() throws(Rejection) -> JobExpiry? {
+        let header = try expiry()
+        guard let left = properties.expiration.flatMap({ Int64($0) }) else { return header }
+        let property = JobExpiry.after(min(.milliseconds(left), JobDocument.delayMax))
+        return header.flatMap { $0.time < property.time ? $0 : nil } ?? property
+    }
+
+    fileprivate func number(_ name: String, _ range: ClosedRange<Int64>) throws(Rejection) -> Int64? {
+        guard let value = properties.headers[name] else { return nil }
+        guard let number = value.wholeNumber, range.contains(number) else {
+            throw Rejection(
+                .malformed, "the header \(name) must be a whole number from \(range.lowerBound) to \(range.upperBound)")
+        }
+        return number
+    }
+}
+
+extension AMQPValue {
+    /// Many clients send only text, and some know only floating-point numbers.
+    fileprivate var wholeNumber: Int64? {
+        switch self {
+        case .int(let number): number
+        case .double(let number): Int64(exactly: number)
+        case .string(let text): Double(text).flatMap { Int64(exactly: $0) }
+        case .bytes(let bytes): AMQPValue.string(String(decoding: bytes, as: UTF8.self)).wholeNumber
+        default: nil
+        }
     }
 }
 
@@ -62,6 +163,13 @@ extension AMQPMessage {
     }
 }
 
+extension JobExpiry {
+    /// The value of ``JobHeader/expiresAt``. Earlier times than it allows are in the past too.
+    var header: AMQPValue { .int(max(time, Self.headerTimes.lowerBound)) }
+    /// A smaller number is probably a duration, or a time in seconds.
+    fileprivate static let headerTimes = 1_000_000_000_000...timeMax
+}
+
 extension Job {
     /// The job as a message to `gaia.jobs`.
     ///
@@ -74,6 +182,7 @@ extension Job {
         properties.correlationID = correlationID
         properties.replyTo = replyTo
         properties.appID = producer
+        if let expiry { properties.headers[JobHeader.expiresAt] = expiry.header }
         if let deadline { properties.headers[JobHeader.deadline] = .int(deadline.milliseconds) }
         if let attemptsMax { properties.headers[JobHeader.attemptsMax] = .int(Int64(attemptsMax)) }
         if let backoff { properties.headers[JobHeader.backoff] = .string(backoff.description) }
@@ -126,6 +235,7 @@ extension Job {
         if delivery.flaws.contains(.headersTooDeep) {
             throw Rejection(.malformed, "the header table nests too deeply; remove the nested headers")
         }
+        try delivery.checkHeaders(allowing: JobHeader.options)
         let isUrgent = delivery.routingKey.hasPrefix(FleetBroker.urgentPrefix)
         let name = properties.type ?? delivery.routedType
         let type: JobType
@@ -150,14 +260,14 @@ extension Job {
             correlationID: properties.correlationID,
             subject: try Self.text(JobHeader.subject, properties.headers),
             traceparent: delivery.traceparent,
-            deadline: try Self.number(JobHeader.deadline, 1...Int64(1) << 42, properties.headers)
-                .map { .milliseconds($0) },
-            attemptsMax: try Self.number(
-                JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling), properties.headers
-            ).map { Int($0) },
+            deadline: try delivery.number(JobHeader.deadline, 1...Int64(1) << 42).map { .milliseconds($0) },
+            attemptsMax: try delivery.number(JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling)).map {
+                Int($0)
+            },
             backoff: try Self.backoff(properties.headers), isUrgent: isUrgent,
             run: try Self.text(JobHeader.run, properties.headers), producer: properties.appID)
         if let flaw = Job.flaw(inRun: run) { throw Rejection(.malformed, "the header \(JobHeader.run): \(flaw)") }
+        expiry = try delivery.jobExpiry()
         try readOrder(of: delivery)
     }
 
@@ -174,11 +284,19 @@ extension Job {
             )
         }
         let times = 1...JobGroup.Debounce.timeMax.milliseconds
-        let priority = try Self.number(
-            JobHeader.priority, Int64(Self.priorities.lowerBound)...Int64(Self.priorities.upperBound), headers)
+        var priority = try delivery.number(
+            JobHeader.priority, Int64(Self.priorities.lowerBound)...Int64(Self.priorities.upperBound))
+        // Some clients always send the property, with 0.
+        if let property = delivery.properties.priority.map(Int64.init), property != 0 {
+            guard property == priority ?? property else {
+                throw Rejection(
+                    .malformed, "the property priority and the header \(JobHeader.priority) differ; send only one")
+            }
+            priority = property
+        }
         let onFailure = try Self.text(JobHeader.groupFailure, headers)
-        let debounce = try Self.number(JobHeader.debounce, times, headers)
-        let debounceMax = try Self.number(JobHeader.debounceMax, times, headers)
+        let debounce = try delivery.number(JobHeader.debounce, times)
+        let debounceMax = try delivery.number(JobHeader.debounceMax, times)
         do {
             try setOrder(
                 priority: priority.map { Int($0) }, group: name, onFailure: onFailure,
@@ -195,19 +313,6 @@ extension Job {
         do { return try Backoff(parsing: text) } catch {
             throw Rejection(.malformed, "the header \(JobHeader.backoff): \(error)")
         }
-    }
-
-    private static func number(
-        _ name: String, _ range: ClosedRange<Int64>, _ headers: [String: AMQPValue]
-    ) throws(Rejection) -> Int64? {
-        guard let value = headers[name] else { return nil }
-        guard case .int(let number) = value, range.contains(number) else {
-            let advice = if case .string = value { "; send it as an integer, not as text" } else { "" }
-            throw Rejection(
-                .malformed,
-                "the header \(name) must be a whole number from \(range.lowerBound) to \(range.upperBound)\(advice)")
-        }
-        return number
     }
 
     private static func text(_ name: String, _ headers: [String: AMQPValue]) throws(Rejection) -> String? {

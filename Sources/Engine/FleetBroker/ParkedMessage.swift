@@ -43,10 +43,7 @@ package struct ParkedMessage: Sendable {
         properties.headers[JobHeader.parkedAt] = .int(since)
         properties.shorten(
             toFit: frameMax - Self.brokerHeaderBytes,
-            keeping: [
-                JobHeader.parkedAt, JobHeader.deadline, JobHeader.attemptsMax, JobHeader.backoff, JobHeader.subject,
-                JobHeader.priority, JobHeader.run,
-            ])
+            keeping: Set(JobHeader.options + [JobHeader.parkedAt]))
         return AMQPMessage(
             exchange: FleetBroker.parkedExchange, routingKey: (isUrgent ? FleetBroker.urgentPrefix : "") + type.name,
             mandatory: true, properties: properties, body: original.body)

@@ -1,8 +1,8 @@
 import FleetModel
 import FleetStore
 
-/// Cancels the stored jobs of cancelled runs. It also ends jobs whose cancellation would otherwise take effect only at their next
-/// claim, after a pause or a wait.
+/// Cancels the stored jobs of cancelled runs. It also ends jobs whose cancellation or expiry would otherwise take effect only at
+/// their next claim, after a pause or a wait.
 struct CancelDuty: Duty {
     let store: FleetStore
     let wakeUp = AsyncSignal()
@@ -15,6 +15,7 @@ struct CancelDuty: Duty {
     func round(term: Int64) async throws -> Duration {
         let hasMoreRuns = try await store.sweepCancelledRun(term: term)
         let ended = try await store.cancelWaiting(term: term, atMost: Self.batchMax)
-        return hasMoreRuns || ended == Self.batchMax ? .zero : Self.interval
+        let expired = try await store.expireJobs(term: term, atMost: Self.batchMax)
+        return hasMoreRuns || max(ended, expired) == Self.batchMax ? .zero : Self.interval
     }
 }

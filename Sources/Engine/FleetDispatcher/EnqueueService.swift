@@ -75,7 +75,7 @@ final class EnqueueService: Sendable {
     }
 
     private func serve(_ delivery: AMQPDelivery) async {
-        let request: EnqueueRequest
+        let jobs: [Result<JobDocument, InvalidJobDocument>]
         do {
             guard !delivery.flaws.contains(.oversize) else {
                 return await refuse(
@@ -88,10 +88,19 @@ final class EnqueueService: Sendable {
                     Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8"))
             }
             let json = try RawJSON(delivery.body)
-            if let signal = try JobSignal(request: json) { return await send(signal, delivery) }
-            request = try EnqueueRequest(compact: json.text[...].utf8)
+            let signal = try JobSignal(request: json)
+            try delivery.checkHeaders(allowing: signal == nil ? JobHeader.times : [])
+            guard delivery.properties.priority ?? 0 == 0 else {
+                throw Rejection(.malformed, "a request cannot have the property priority; give its jobs the member")
+            }
+            if let signal { return await send(signal, delivery) }
+            let expiry = try delivery.expiry()
+            let delay = try delivery.delay(before: expiry)
+            jobs = try EnqueueRequest(compact: json.text[...].utf8).jobs.map { job in
+                Result { () throws(InvalidJobDocument) in try job.get().applying(delay: delay, expiry: expiry) }
+            }
         } catch {
-            return await refuse(delivery, Rejection(.invalidJSON, "\(error)"))
+            return await refuse(delivery, error as? Rejection ?? Rejection(.invalidJSON, "\(error)"))
         }
         let tracer = InstrumentationSystem.tracer
         let traceparent = delivery.traceparent
@@ -101,11 +110,11 @@ final class EnqueueService: Sendable {
             "process", delivery.queue,
             [
                 "messaging.message.id": delivery.properties.messageID.map { .string($0) },
-                "messaging.batch.message_count": .int(Int64(request.jobs.count)),
+                "messaging.batch.message_count": .int(Int64(jobs.count)),
             ])
         defer { span.end() }
         let lines = await enqueuer.enqueue(
-            request.jobs, producer: delivery.properties.appID,
+            jobs, producer: delivery.properties.appID,
             traceparent: tracer.traceparent(of: span.context) ?? traceparent, repeats: .published)
         metrics.answered(lines)
         let body = "{\"jobs\":[" + lines.map(\.document).joined(separator: ",") + "]}"

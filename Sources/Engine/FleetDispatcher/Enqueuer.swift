@@ -106,6 +106,7 @@ extension EnqueueResult {
                 + (document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
         case .upstreamNotAdded: break
         case .needsFairMode: (status, message) = (.invalid, document.job.modeRefusal)
+        case .expiresInDelay: (status, message) = (.invalid, JobExpiry.delayRefusal)
         case .cycle: (status, message) = (.invalid, "the job would wait for itself; remove the cycle from 'after'")
         }
     }
@@ -126,7 +127,7 @@ extension JobDocument {
 /// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
 /// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
 ///
-/// So is a job with a priority or a group: see `JobDocument.isDirect`.
+/// So is a job with a priority, a group or an expiry: see `JobDocument.isDirect`.
 package struct Enqueuer: Sendable {
     /// What to do with an immediate job that the ledger already has.
     package enum Repeats: Sendable {
@@ -342,7 +343,7 @@ package struct Enqueuer: Sendable {
                 case .upstreamNotAdded: again.append(entry)
                 case .scheduled where entry.document.isImmediate: lines[entry.line].status = .queued
                 // A worker answers the repeat with the result.
-                case .duplicate where entry.document.isImmediate && entry.document.job.replyTo != nil:
+                case .duplicate where entry.document.job.replyTo != nil:
                     repeats.append((entry.line, entry.document.with { $0 = $0.withoutOrder }))
                 default: break
                 }

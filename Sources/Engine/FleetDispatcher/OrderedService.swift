@@ -138,7 +138,8 @@ struct OrderedService: Sendable {
         let job = try Job(delivery, payloadBytesMax: configuration.payloadBytesMax)
         let payload: String
         do { payload = try RawJSON(job.payload).text } catch { throw Rejection(.invalidJSON, error.description) }
-        return Entry(delivery: delivery, document: JobDocument(job: job, payload: payload, delay: nil))
+        let delay = try delivery.delay(before: job.expiry)
+        return Entry(delivery: delivery, document: JobDocument(job: job, payload: payload, delay: delay))
     }
 
     /// Settles the messages that it can. It settles none if it throws.
@@ -206,7 +207,9 @@ struct OrderedService: Sendable {
         guard let first = entries.first else { return }
         do {
             let answers = try await store.schedule(
-                entries.map { ScheduleRequest(job: $0.job, payload: $0.document.payload, delay: .zero) })
+                entries.map {
+                    ScheduleRequest(job: $0.job, payload: $0.document.payload, delay: $0.document.delay ?? .zero)
+                })
             for (entry, answer) in zip(entries, answers) { note(answer, of: entry, &verdicts) }
         } catch  where DatabaseFault.isLock(error) || DatabaseFault.isData(error) {
             if entries.count > 1 {
@@ -228,6 +231,7 @@ struct OrderedService: Sendable {
         case .duplicate: verdicts.repeats.append(entry)
         case .needsFairMode:
             verdicts.refusals.append((entry.delivery, Rejection(.malformed, entry.job.modeRefusal)))
+        case .expiresInDelay: verdicts.refusals.append((entry.delivery, Rejection(.malformed, JobExpiry.delayRefusal)))
         // A message cannot name upstream jobs.
         case .conflict, .cycle, .upstreamNotAdded:
             let text = "the key '\(entry.job.key)' belongs to a job with another type or payload; use another key"

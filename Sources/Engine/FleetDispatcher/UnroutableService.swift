@@ -25,7 +25,6 @@ struct UnroutableService: Sendable {
     private static let triesMax: Int64 = 5
     /// After this many refusals by the broker, about half a minute, a job's queue counts as full.
     private static let refusalsMax = 8
-    private static let triesHeader = "x-gaia-rerouted"
     /// How long to wait before a missing queue is declared, so that its workers notice the loss. RabbitMQ 3.10 tells the
     /// consumers of a deleted queue only while no new queue has its name. Otherwise they wait forever without getting messages.
     private static let absence: Duration = .seconds(1)
@@ -175,11 +174,11 @@ struct UnroutableService: Sendable {
     /// The job to publish again; nil if it has no queue, or if it was published too often without reaching its queue.
     private func again(_ delivery: AMQPDelivery, _ withQueue: Set<String>) -> AMQPMessage? {
         var tries: Int64 = 0
-        if case .int(let count)? = delivery.properties.headers[Self.triesHeader] { tries = count }
+        if case .int(let count)? = delivery.properties.headers[JobHeader.rerouted] { tries = count }
         guard 0..<Self.triesMax ~= tries, withQueue.contains(subsystemName(delivery)),
             var again = DeadLetter(delivery).original
         else { return nil }
-        again.properties.headers[Self.triesHeader] = .int(tries + 1)
+        again.properties.headers[JobHeader.rerouted] = .int(tries + 1)
         return again
     }
 

@@ -1,7 +1,9 @@
 extension Sequence<String> {
     /// The entry that is most similar to a misspelt name, to suggest in an error message. Nil if none is similar.
-    package func closest(to name: String) -> String? {
-        let mistakesMax = Swift.min(3, Swift.max(1, name.utf8.count / 4))
+    ///
+    /// - Parameter mistakesMax: how many bytes can differ. The default depends on the length of the name.
+    package func closest(to name: String, mistakesMax: Int? = nil) -> String? {
+        let mistakesMax = mistakesMax ?? Swift.min(3, Swift.max(1, name.utf8.count / 4))
         let wanted = Array(name.lowercased().utf8)
         let ranked = lazy.filter { abs($0.utf8.count - wanted.count) <= mistakesMax }
             .map { (mistakes: mistakes(Array($0.lowercased().utf8), wanted), name: $0) }

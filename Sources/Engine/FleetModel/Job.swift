@@ -18,6 +18,8 @@ public struct Job: Sendable, Equatable {
     /// How long the job may take in total, including all retries. The time runs from the first claim. Nil means no limit.
     /// The type's timeout still applies to each attempt.
     public var deadline: Duration?
+    /// When the job expires if it has not started. Nil means never.
+    public var expiry: JobExpiry?
     /// The maximum number of attempts. If nil, the type's retry policy decides.
     public var attemptsMax: Int?
     /// The pauses between attempts. If nil, the type's retry policy decides.

@@ -1,3 +1,4 @@
+import FoundationEssentials
 import JSONText
 
 /// A job or schedule as a JSON object, as read by `gaia enqueue` and by the dispatcher's AMQP and HTTP interfaces:
@@ -6,12 +7,12 @@ import JSONText
 /// {"type": "api.request.v1", "key": "order-17", "payload": {"url": "http://…"}, "delay_ms": 5000}
 /// ```
 ///
-/// `type`, `key` and `payload` are required. Optional: `delay_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
+/// `type`, `key` and `payload` are required. Optional: `delay_ms`, `expires_at` or `expires_in_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
 /// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``), `priority`, and
 /// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
-/// with this type, payload and options. A schedule cannot have `delay_ms`, `after` or `run`.
+/// with this type, payload and options. A schedule cannot have `delay_ms`, `expires_at`, `after` or `run`.
 public struct JobDocument: Sendable, Equatable {
     /// The type, key and options.
     public let job: Job
@@ -39,8 +40,9 @@ public struct JobDocument: Sendable, Equatable {
     package var isImmediate: Bool { cron == nil && after.isEmpty && (delay ?? .zero) <= .zero }
 
     /// Whether the job can be published to its subsystem's queue. One with a priority or a group goes to the ledger instead. There
-    /// it is checked against the mode, keeps its order, and does not wait behind the jobs in the broker.
-    package var isDirect: Bool { isImmediate && !job.needsBacklog }
+    /// it is checked against the mode, keeps its order, and does not wait behind the jobs in the broker. So does one with an
+    /// expiry, because the leader cannot end a job that is only in a queue.
+    package var isDirect: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
 
     /// A copy with a changed job.
     package func with(_ change: (inout Job) throws -> Void) rethrows -> JobDocument {
@@ -57,6 +59,19 @@ public struct JobDocument: Sendable, Equatable {
         let document = JobDocument(job: job, payload: payload, delay: delay, cron: cron, after: after)
         // Reading it again refuses a schedule.
         return cron == nil ? document : try JobDocument(Array(document.line.utf8))
+    }
+
+    /// A copy with the delay and the expiry that the headers of its request give to all jobs.
+    package func applying(delay: Duration?, expiry: JobExpiry?) throws(InvalidJobDocument) -> JobDocument {
+        if delay == nil, expiry == nil { return self }
+        guard cron == nil, delay == nil || self.delay == nil, expiry == nil || job.expiry == nil else {
+            throw InvalidJobDocument(
+                "the request has a header for a delay or an expiry, but '\(job.key)' has its own or is a schedule; remove one"
+            ).naming(line[...].utf8)
+        }
+        var job = job
+        job.expiry = expiry ?? job.expiry
+        return JobDocument(job: job, payload: payload, delay: delay ?? self.delay, after: after)
     }
 
     /// Reads one job.
@@ -95,6 +110,9 @@ public struct JobDocument: Sendable, Equatable {
             attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
             isUrgent: isUrgent, run: try fields.string("run"))
         if let flaw = Job.flaw(inRun: job.run) { throw InvalidJobDocument(flaw) }
+        job.expiry = try JobExpiry(
+            at: fields.string("expires_at"),
+            after: fields.integer("expires_in_ms", 1...delayMax).map { .milliseconds($0) })
         let debounceTimes = 1...Int(JobGroup.Debounce.timeMax.milliseconds)
         try job.setOrder(
             priority: fields.integer("priority", Job.priorities), group: fields.string("group"),
@@ -116,6 +134,7 @@ public struct JobDocument: Sendable, Equatable {
         for (name, reason) in [
             ("delay_ms", "'every' says when its jobs run"), ("after", "each tick would wait for the same jobs"),
             ("run", "each tick starts a run of its own"),
+            ("expires_at", "each tick needs its own time, from 'expires_in_ms'"),
         ] where fields[name] != nil {
             throw InvalidJobDocument("'\(name)' cannot be combined with 'cron', because \(reason); remove one of them")
         }
@@ -136,7 +155,7 @@ public struct JobDocument: Sendable, Equatable {
     private static let names = [
         "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
         "backoff", "urgent", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
-        "run",
+        "run", "expires_at", "expires_in_ms",
     ]
 }
 
@@ -158,6 +177,11 @@ extension JobDocument {
             text.member("catch_up", cron.catchUp.rawValue)
             text.member("overlap", cron.overlap.rawValue)
             text.endObject()
+        }
+        switch job.expiry {
+        case .at(let date): text.member("expires_at", RFC3339.text(date) ?? "\(date)")
+        case .after(let duration): text.member("expires_in_ms", duration.milliseconds)
+        case nil: break
         }
         if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }
         if let attemptsMax = job.attemptsMax { text.member("max_attempts", attemptsMax) }

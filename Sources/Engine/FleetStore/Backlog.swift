@@ -61,7 +61,7 @@ extension FleetStore {
     /// Notified with the name of a subsystem when a pick can find more.
     package static let backlogChannel = "gaia_backlog"
 
-    /// Stores delivered jobs in the backlog, in this order.
+    /// Stores delivered jobs in the backlog, in this order. A new job with a delay is scheduled instead.
     ///
     /// - Returns: an answer for each, as for a claim. A job that waits in the ledger now is `parked`. None is `claimed`.
     /// - Throws: `PostgresError`. After `.outcomeUnknown` make the same call again.
@@ -96,6 +96,8 @@ extension FleetStore {
                 .boolArray(groups.map { $0?.onFailure == .skip }),
                 .int64Array(groups.map { $0?.debounce?.quietTime.milliseconds }),
                 .int64Array(groups.map { $0?.debounce?.delayMax.milliseconds }),
+                .int64Array(requests.map { $0.delay?.milliseconds }),
+                .timestampArray(jobs.map { $0.expiry.map { PostgresTimestamp(milliseconds: $0.time) } }),
             ]
             let columns = Self.columns(requests)
             let rows = try await lockingJobs([
@@ -103,8 +105,9 @@ extension FleetStore {
             ])[0]
             var answers = [JobIdentity: ClaimAnswer](minimumCapacity: requests.count)
             for row in rows {
+                let refusal: String? = try row.get(2)
                 answers[try JobIdentity(subsystem: row.get(0), key: row.get(1))] =
-                    try row.get(2, as: Bool.self) ? .parked : .needsFairMode
+                    refusal == nil ? .parked : refusal == "mode" ? .needsFairMode : .expiresInDelay
             }
             let others = requests.filter { answers[$0.job.identity] == nil }
             for (request, answer) in zip(others, try await classifyByPayloadText(others, by: owner)) {

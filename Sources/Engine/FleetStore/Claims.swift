@@ -25,9 +25,14 @@ package struct ClaimRequest: Sendable {
     package let isRepeatable: Bool
     /// The time in its message, in milliseconds since 1970.
     package let publishedAt: Int64?
+    /// The delay in its message. Only ``FleetStore/store(_:by:)`` applies it, and the job's expiry.
+    package let delay: Duration?
 
-    package init(job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil) {
-        self.publishedAt = publishedAt
+    package init(
+        job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil,
+        delay: Duration? = nil
+    ) {
+        (self.publishedAt, self.delay) = (publishedAt, delay)
         self.job = job
         self.payload = payload
         self.attemptsMax = attemptsMax
@@ -51,6 +56,8 @@ package enum ClaimAnswer: Sendable {
     case conflict(type: String)
     /// The job is new and has an option that its subsystem's mode cannot give. It was not stored.
     case needsFairMode
+    /// The job is new and would expire during its delay. It was not stored.
+    case expiresInDelay
     /// The job became free between two statements. Claim it again.
     case again
     /// The claiming epoch has ended.
@@ -239,10 +246,14 @@ extension FleetStore {
             .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
             .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
             .textArray(requests.map { $0.job.run }),
-            .timestampArray(
-                requests.map { $0.publishedAt.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0 * 1_000) } }),
+            .timestampArray(requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) }),
         ]
     }
+}
+
+extension PostgresTimestamp {
+    /// - Parameter milliseconds: since 1970.
+    init(milliseconds: Int64) { self.init(microsecondsSinceUnixEpoch: milliseconds * 1_000) }
 }
 
 extension JobState {

@@ -19,6 +19,8 @@ package struct JobRecord: Sendable {
     package let createdAt: String
     package let notBefore: String?
     package let deadlineAt: String?
+    /// Nil once it has started or ended.
+    package let expiresAt: String?
     /// When it began to wait for its first attempt, and when that was claimed. A replay starts both again.
     package let queuedAt, startedAt: String?
     /// The time between them, or the part of it that is known.
@@ -121,6 +123,7 @@ extension FleetStore {
                 subject: try row.get("subject"), producer: try row.get("producer"),
                 createdAt: try row.get("created_at", as: PostgresTimestamp.self).iso8601,
                 notBefore: try time(row, "not_before"), deadlineAt: try time(row, "deadline_at"),
+                expiresAt: try time(row, "expires_at"),
                 queuedAt: queued == .distantPast ? nil : queued?.iso8601, startedAt: try time(row, "started_at"),
                 waited: try row.get("wait_us", as: Int64?.self).map { .microseconds($0) },
                 lacksPublishTime: queued == .distantPast,

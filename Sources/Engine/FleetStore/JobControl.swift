@@ -40,6 +40,13 @@ extension FleetStore {
         return answer
     }
 
+    /// Discards the jobs that have expired.
+    ///
+    /// - Returns: how many jobs it has looked at.
+    package func expireJobs(term: Int64, atMost limit: Int) async throws -> Int {
+        try await pool.execute(SQL.expireJobs, [.int64(term), .int32(Int32(limit))]).first?.get(0, as: Int.self) ?? 0
+    }
+
     /// - Parameter step: the step that the decision is about, or nil for the whole job.
     /// - Returns: nil if the job was resolved. Otherwise its state, which was not indeterminate, or "unknown" if there is no such
     ///   job.

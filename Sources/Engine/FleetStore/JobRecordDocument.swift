@@ -24,6 +24,7 @@ extension JobRecord {
         add("correlation_id", correlationID)
         json.member("created_at", createdAt)
         add("not_before", notBefore)
+        add("expires_at", expiresAt)
         add("deadline_at", deadlineAt)
         add("queued_at", queuedAt)
         add("started_at", startedAt)

@@ -106,6 +106,7 @@ extension ClaimRequest {
     /// The same request with the stored text of its payload.
     fileprivate func withPayload(_ payload: String) -> ClaimRequest {
         ClaimRequest(
-            job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt)
+            job: job, payload: payload, attemptsMax: attemptsMax, isRepeatable: isRepeatable, publishedAt: publishedAt,
+            delay: delay)
     }
 }

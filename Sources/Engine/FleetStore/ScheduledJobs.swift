@@ -36,12 +36,18 @@ package struct ScheduleRequest: Sendable {
     package let delay: Duration
     /// The jobs that it waits for.
     package let after: [Upstream]
+    /// The job's expiry. A duration counts from when the request was made.
+    fileprivate let expiresAt: PostgresTimestamp?
+    fileprivate let expiresInDelay: Bool
 
     package init(job: Job, payload: String, delay: Duration, after: [Upstream] = []) {
         self.after = after
         self.job = job
         self.payload = payload
         self.delay = delay
+        let time = job.expiry?.time
+        expiresAt = time.map(PostgresTimestamp.init(milliseconds:))
+        expiresInDelay = time.map { delay > .zero && $0 <= WallClock.milliseconds + delay.milliseconds } ?? false
     }
 }
 
@@ -56,6 +62,8 @@ package enum ScheduleAnswer: Sendable, Equatable {
     case cycle
     /// The job has a priority or a group, but its subsystem is in the mode `fifo`. See `Job.modeRefusal`.
     case needsFairMode
+    /// The job is new and would expire during its delay, so it was not added.
+    case expiresInDelay
     /// It was not added, because it waits for a job of the same batch that was not added. If that one is no conflict, ask again.
     case upstreamNotAdded
 }
@@ -268,11 +276,14 @@ extension FleetStore {
         let taken = requests.indices.filter { !isMade[$0] && undone[requests[$0].job.identity] == nil }
         var answers = requests.map { undone[$0.job.identity] ?? .scheduled }
         for (index, answer) in zip(taken, try await compare(taken.map { requests[$0] })) {
-            answers[index] = answer ?? (requests[index].job.needsBacklog ? .needsFairMode : .conflict)
+            let request = requests[index]
+            answers[index] =
+                answer
+                ?? (request.expiresInDelay ? .expiresInDelay : request.job.needsBacklog ? .needsFairMode : .conflict)
         }
         // A job that does not wait for what the request names is another job: it could run too early.
         let repeats = taken.filter {
-            ![.conflict, .needsFairMode].contains(answers[$0]) && !requests[$0].after.isEmpty
+            ![.conflict, .needsFairMode, .expiresInDelay].contains(answers[$0]) && !requests[$0].after.isEmpty
         }
         if !repeats.isEmpty {
             let rows = try await pool.execute(
@@ -340,7 +351,8 @@ extension FleetStore {
             .boolArray(requests.map { $0.job.group?.onFailure == .skip }),
             .int64Array(requests.map { $0.job.group?.debounce?.quietTime.milliseconds }),
             .int64Array(requests.map { $0.job.group?.debounce?.delayMax.milliseconds }),
-            .textArray(requests.map { $0.job.run }),
+            .textArray(requests.map { $0.job.run }), .timestampArray(requests.map(\.expiresAt)),
+            .boolArray(requests.map(\.expiresInDelay)),
         ]
     }
 }

@@ -43,7 +43,7 @@ package struct CronSchedule: Sendable {
         return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
             && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
             && (job.attemptsMax, job.deadline, job.isUrgent) == (record.attemptsMax, record.deadline, record.isUrgent)
-            && job.priority == record.priority && job.group == record.group
+            && job.priority == record.priority && job.group == record.group && job.expiry?.duration == record.expiresIn
     }
 }
 
@@ -52,7 +52,7 @@ package struct CronRecord: Sendable {
     package let name, expression, zone, type, payload, catchUp, overlap: String
     package let replyTo, correlationID, subject, backoff: String?
     package let attemptsMax: Int?
-    package let deadline: Duration?
+    package let deadline, expiresIn: Duration?
     package let isUrgent: Bool
     package let priority: Int
     package let group: JobGroup?
@@ -86,6 +86,7 @@ package struct CronRecord: Sendable {
         let attempts = Int(try row.get("attempts_max", as: Int32.self))
         attemptsMax = attempts == 0 ? nil : attempts
         deadline = try row.get("deadline_ms", as: Int64?.self).map { .milliseconds($0) }
+        expiresIn = try row.get("expires_in_ms", as: Int64?.self).map { .milliseconds($0) }
         (paused, fault, waitsFor) = try (row.get("paused"), row.get("fault"), row.get("waits_for"))
         nextAt = try row.get("next_at", as: PostgresTimestamp.self).iso8601
         createdAt = try row.get("created_at", as: PostgresTimestamp.self).iso8601
@@ -261,7 +262,8 @@ extension FleetStore {
                 debounce.map { .int64($0.quietTime.milliseconds) } ?? .null,
                 debounce.map { .int64($0.delayMax.milliseconds) } ?? .null,
             ]
-            let row = try await session.execute(SQL.cronPut, values + order).only()
+            let expiry: PostgresValue = job.expiry?.duration.map { .int64($0.milliseconds) } ?? .null
+            let row = try await session.execute(SQL.cronPut, values + order + [expiry]).only()
             return CronPutAnswer(
                 isChanged: true, nextAt: try row.get(0, as: PostgresTimestamp.self).iso8601, isPaused: try row.get(1),
                 skipped: skipped)

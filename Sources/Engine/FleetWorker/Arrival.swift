@@ -42,6 +42,7 @@ package final class Arrival: Sendable {
     let queued: Duration?
     /// The time in its message, in milliseconds since 1970.
     let publishedAt: Int64?
+    let delay: Duration?
 
     /// Parses a delivery. Nothing has been claimed yet, so an invalid message does not use up its key. You can send a corrected
     /// message with the same key.
@@ -72,6 +73,7 @@ package final class Arrival: Sendable {
             throw Rejection(.invalidJSON, error.description)
         }
         run = try Self.prepare(job, definition)
+        delay = try delivery.delay(before: job.expiry)
         // Only `payload` is needed from here on. Keeping the bytes too would double the memory.
         job.payload = []
         var delivery = delivery
@@ -97,7 +99,7 @@ package final class Arrival: Sendable {
         run = try Self.prepare(job, definition)
         payload = String(decoding: job.payload, as: UTF8.self)
         job.payload = []
-        (publishedAt, queued) = (nil, taken.isNew ? taken.age : nil)
+        (publishedAt, delay, queued) = (nil, nil, taken.isNew ? taken.age : nil)
         self.job = job
         identity = job.identity
         self.definition = definition
@@ -134,7 +136,7 @@ package final class Arrival: Sendable {
     var claim: ClaimRequest {
         ClaimRequest(
             job: job, payload: payload, attemptsMax: job.attemptsMax ?? definition.retry.attemptsMax,
-            isRepeatable: run.isRepeatable, publishedAt: publishedAt)
+            isRepeatable: run.isRepeatable, publishedAt: publishedAt, delay: delay)
     }
 }
 

@@ -50,7 +50,7 @@ extension Worker {
                 configuration.mode == .intake
                     ? ClaimRequest(
                         job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0,
-                        publishedAt: $0.publishedAt) : $0.claim
+                        publishedAt: $0.publishedAt, delay: $0.delay) : $0.claim
             }
             let answers = try await batchStore.store(requests, by: owner)
             for (arrival, answer) in zip(batch, answers) {
@@ -135,7 +135,7 @@ extension Worker {
                 logger.notice(
                     "\(result.state.rawValue): \(arrival.identity), without being run; gaia job show says why",
                     metadata: .job(arrival.identity, traceparent: arrival.job.traceparent))
-            case .claimed, .again, .fenced, .unreadable, .needsFairMode: break
+            case .claimed, .again, .fenced, .unreadable, .needsFairMode, .expiresInDelay: break
             }
         }
     }

@@ -273,7 +273,7 @@ package final class JobAPI: WebPart {
                     guard let document else { continue }
                     switch try await retryingOnce({ try await store.compareWithLedger([document]) })[0] {
                     case .duplicate, .scheduled: continue
-                    case .conflict, .cycle, .upstreamNotAdded, .needsFairMode, nil: return refusal
+                    case .conflict, .cycle, .upstreamNotAdded, .needsFairMode, .expiresInDelay, nil: return refusal
                     }
                 }
             }

@@ -75,6 +75,7 @@ struct CronCommand: AsyncParsableCommand {
             } catch {
                 throw usage("--payload: \(error)")
             }
+            guard options.expiresAt == nil else { throw usage("each tick needs its own expiry; use --expires-in") }
             try options.apply(to: &schedule.job)
             return schedule
         }

@@ -20,12 +20,12 @@ struct EnqueueCommand: AsyncParsableCommand {
 
             Each line of the file is one job:
               {"type": "gaia.noop.v1", "key": "one", "payload": {}, "delay_ms": 5000}
-            Optional: delay_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, subject, run, priority, \
-            group, group_failure, debounce_ms, debounce_max_ms, and \
+            Optional: delay_ms, expires_at, expires_in_ms, deadline_ms, max_attempts, backoff, urgent, reply_to, correlation_id, \
+            subject, run, priority, group, group_failure, debounce_ms, debounce_max_ms, and \
             "after": ["SUBSYSTEM/KEY"] for jobs that must succeed first. A line with \
             "cron": {"every": "30 7 * * mon-fri"} creates a schedule; the key is its name.
 
-            A job with a delay, a priority or a group needs a running dispatcher. The jobs of a group keep the order of the file.
+            A job with a delay, an expiry, a priority or a group needs a running dispatcher. The jobs of a group keep the order of the file.
 
             The idempotency key makes it safe to repeat a command: if you do not know whether it worked, run it again. \
             Exit status 1 if a job was not enqueued, or if it failed while you waited for it.

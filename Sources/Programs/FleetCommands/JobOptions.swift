@@ -5,6 +5,13 @@ import FleetModel
 
 /// The options of a job, for `gaia enqueue` and `gaia cron set`.
 struct JobOptions: ParsableArguments {
+    @Option(
+        name: .long,
+        help: ArgumentHelp(
+            "Discard the job if it has not started by then, as in 2027-01-31T08:00:00Z.", valueName: "time"))
+    var expiresAt: String?
+    @Option(duration: "Discard the job if it has not started this long after it was enqueued, or after its tick.")
+    var expiresIn: Duration?
     @Option(duration: "How long the job may take in all.")
     var deadline: Duration?
     @Option(name: .long, help: "The maximum number of attempts; default: that of the type.")
@@ -34,8 +41,9 @@ struct JobOptions: ParsableArguments {
     var subject: String?
 
     var isEmpty: Bool {
-        !urgent && attempts == nil && priority == nil && [deadline, debounce, debounceMax].allSatisfy { $0 == nil }
-            && [group, groupFailure, backoff, replyTo, correlationId, subject].allSatisfy { $0 == nil }
+        !urgent && attempts == nil && priority == nil
+            && [deadline, expiresIn, debounce, debounceMax].allSatisfy { $0 == nil }
+            && [group, groupFailure, backoff, replyTo, correlationId, subject, expiresAt].allSatisfy { $0 == nil }
     }
 
     func apply(to job: inout Job) throws(ProcessFailure) {
@@ -53,6 +61,7 @@ struct JobOptions: ParsableArguments {
         (job.deadline, job.attemptsMax, job.isUrgent) = (deadline, attempts, urgent)
         (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
         do {
+            job.expiry = try JobExpiry(at: expiresAt, after: expiresIn)
             try job.setOrder(
                 priority: priority, group: group, onFailure: groupFailure, debounce: debounce, debounceMax: debounceMax)
         } catch { throw ProcessFailure(.usage, error.description) }

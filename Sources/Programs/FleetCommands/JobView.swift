@@ -47,7 +47,8 @@ package struct JobView {
         add("replaced", members["replaced_by"].map { "by \(identity.subsystem)/\($0.plain)" })
         for (title, name) in [
             ("subject", "subject"), ("producer", "producer"), ("reply to", "reply_to"), ("created", "created_at"),
-            ("not before", "not_before"), ("deadline", "deadline_at"), ("queued", "queued_at"),
+            ("not before", "not_before"), ("expires", "expires_at"), ("deadline", "deadline_at"),
+            ("queued", "queued_at"),
             ("started", "started_at"), ("claimed", "claimed_at"),
             ("finished", "finished_at"),
         ] {

@@ -55,7 +55,7 @@ struct JobMessageTests {
         let (plain, ordered, group) = ("api.request.v1", "ordered.api.request.v1", AMQPValue.string("g"))
         let cases: [(String, [String: AMQPValue], String)] = [
             (plain, [JobHeader.priority: .int(101)], "from -100 to 100"),
-            (plain, [JobHeader.priority: .string("5")], "as an integer, not as text"),
+            (plain, [JobHeader.priority: .string("high")], "a whole number"),
             (plain, [JobHeader.group: group], "routing key ordered.api.request.v1"),
             ("urgent.api.request.v1", [JobHeader.group: group], "routing key ordered.api.request.v1"),
             (plain, [JobHeader.debounce: .int(5)], "needs a group"),
@@ -73,6 +73,56 @@ struct JobMessageTests {
             let rejected = rejection { ($0.routingKey, $0.properties.headers) = (routingKey, headers) }
             #expect(rejected?.reason == .malformed && rejected?.description.contains(words) == true, "\(words)")
         }
+    }
+
+    @Test("A header that nothing would read is rejected with the closest name")
+    func unknownHeaders() {
+        for (name, closest) in [
+            ("x-gaia-delay", JobHeader.delay), ("x-gaia-attempts", JobHeader.attemptsMax), ("X-Delay", "x-delay"),
+            ("X-Gaia-Subject", JobHeader.subject), ("x_gaia_run", JobHeader.run), (JobHeader.queue, JobHeader.run),
+        ] {
+            let rejected = rejection { $0.properties.headers[name] = .string("1") }
+            #expect(rejected?.description == "the header \(name) is unknown; the closest name is \(closest)")
+        }
+        #expect(rejection { $0.properties.headers = ["x-tenant": .int(1), "x-delivery-count": .int(1)] } == nil)
+    }
+
+    @Test("A delay has two names, and can be text")
+    func delays() throws {
+        func delay(_ own: AMQPValue?, _ plugin: AMQPValue?) throws -> Duration? {
+            var message = plain.message()
+            message.properties.headers[JobHeader.delay] = own
+            message.properties.headers["x-delay"] = plugin
+            return try delivery(message).delay(before: nil)
+        }
+        for value in [AMQPValue.int(2_000), .string("2000"), .double(2_000), .bytes(Array("2000".utf8))] {
+            #expect(
+                try [delay(value, nil), delay(nil, value), delay(value, .int(2_000))].allSatisfy { $0 == .seconds(2) })
+        }
+        #expect(try delay(nil, .int(-2_000)) == nil)
+        let invalid: [(AMQPValue?, AMQPValue?)] = [
+            (.int(1), .int(2)), (.int(-1), nil), (nil, .int(.max)), (nil, .string("1h")), (.double(0.5), nil),
+            (.string("nan"), nil),
+        ]
+        for (own, plugin) in invalid { #expect(throws: Rejection.self) { try delay(own, plugin) } }
+    }
+
+    @Test("An expiry can be a time in any notation, and the properties expiration and priority count too")
+    func expiryAndProperties() throws {
+        var message = plain.message()
+        func job() throws -> Job { try Job(delivery(message), payloadBytesMax: 100) }
+        for value in [
+            AMQPValue.int(4_102_444_800_000), .string("4102444800000"), .string("2100-01-01T01:00:00+01:00"),
+            .timestamp(4_102_444_800),
+        ] {
+            message.properties.headers[JobHeader.expiresAt] = value
+            #expect(try job().expiry?.time == 4_102_444_800_000)
+        }
+        (message.properties.expiration, message.properties.priority) = ("5000", 7)
+        #expect(try (job().expiry, job().priority) == (.after(.seconds(5)), 7))
+        message.properties.headers[JobHeader.priority] = .string("8")
+        #expect(throws: Rejection.self) { try job() }
+        #expect(rejection { $0.properties.headers[JobHeader.expiresAt] = .int(60_000) }?.reason == .malformed)
     }
 
     @Test("A job's message is persistent and mandatory, and its routing key is the type")

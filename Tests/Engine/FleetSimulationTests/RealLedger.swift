@@ -355,6 +355,7 @@ extension ClaimAnswer {
         case .again: "again"
         case .fenced: "fenced"
         case .needsFairMode: "needs fair mode"
+        case .expiresInDelay: "expires in delay"
         case .unreadable(let reason): "unreadable: \(reason)"
         }
     }
@@ -379,6 +380,7 @@ extension ScheduleAnswer {
         case .cycle: "cycle"
         case .upstreamNotAdded: "upstream not added"
         case .needsFairMode: "needs the mode fair"
+        case .expiresInDelay: "expires in delay"
         }
     }
 }

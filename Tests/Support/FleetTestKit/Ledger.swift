@@ -142,6 +142,7 @@ extension ClaimAnswer {
         case .again: "again"
         case .fenced: "fenced"
         case .needsFairMode: "needs fair mode"
+        case .expiresInDelay: "expires in delay"
         case .unreadable: "unreadable"
         }
     }

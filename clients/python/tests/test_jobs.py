@@ -4,7 +4,7 @@ import asyncio
 import json
 import subprocess
 import sys
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -214,12 +214,15 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
     second = timedelta(seconds=1)
     options: dict[str, Any] = {"subject": "acme", "run": "r", "priority": 3, "group": "g", "group_failure": "skip", "attempts": 4}
     options |= {"deadline": second * 600, "backoff": "fixed 1s", "debounce": second / 10, "debounce_max": second, "urgent": False}
+    options |= {"expires_in": second * 3600}
     with psycopg.connect(rig.servers.database_url) as connection:
         dropped = rig.send("echo", key="dropped", transaction=connection)
         connection.rollback()
         kept = rig.send("echo", {"n": 1}, key="kept", transaction=connection, **options)
         last = rig.send("echo", key="last", transaction=connection, after=[kept.id], delay=second / 10)
         unreadable = rig.send("order", {"id": "seventeen"}, transaction=connection)
+        past = datetime(2020, 1, 1, tzinfo=UTC)
+        late = [rig.send("echo", key="late", transaction=connection, expires_at=past), rig.send("echo", key="sent", expires_at=past)]
         assert kept.record() is None
         connection.commit()
         with pytest.raises(psycopg.errors.UniqueViolation):
@@ -228,6 +231,7 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
     assert (rig.events(), dropped.record()) == (["kept", "last"], None)
     assert [record(kept)[name] for name in ("subject", "priority", "group", "max_attempts")] == ["acme", 3, "g", 4]
     assert ended(unreadable) == ("discarded", 1, ["payload.invalid"])
+    assert [ended(job) for job in late] == [("discarded", 0, ["expired"])] * 2
 
 
 def test_a_job_in_a_django_transaction_exists_only_after_the_commit(rig: Rig) -> None:

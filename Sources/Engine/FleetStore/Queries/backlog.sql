@@ -1,52 +1,67 @@
 -- What workers do with the backlog: store delivered jobs, pick jobs, and settle them. The rules are in Schema/backlog.sql.
 
 -- name: storeJobs
--- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that can start, and the new jobs that are
--- refused because their options need the mode fair. `SQL.classify` tells about the others.
+-- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that are new or can start. A new job is
+-- refused if its options need the mode fair, or if it would expire during its delay. `SQL.classify` tells about the others.
 -- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
 -- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent,
--- $15 runs, $16 publish times, $17 priorities, $18 groups, $19 whether the group skips, $20 quiet times, $21 longest delays
+-- $15 runs, $16 publish times, $17 priorities, $18 groups, $19 whether the group skips, $20 quiet times, $21 longest delays,
+-- $22 delays, $23 expiries
 with arrived as materialized (
-    select a.*, (a.priority <> 0 or a.group_name is not null)
-        and not exists (select from gaia.subsystem s where s.name = a.subsystem and s.mode = 'fair' offset 0)
-        and not exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) as is_refused
+    select a.*, d.not_before, case
+        when a.priority = 0 and a.group_name is null and d.not_before is null
+            or exists (select from gaia.job j where j.subsystem = a.subsystem and j.key = a.key offset 0) then null
+        when d.not_before >= a.expires_at then 'expiry'
+        when (a.priority <> 0 or a.group_name is not null) and not gaia.is_fair(a.subsystem) then 'mode' end as refusal
     from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
         $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[], $16::timestamptz[], $17::int4[], $18::text[], $19::bool[],
-        $20::int8[], $21::int8[]
+        $20::int8[], $21::int8[], $22::int8[], $23::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms)
+            deadline_ms, repeatable, backoff, urgent, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+            delay_ms, expires_at)
+    cross join lateral (select now() + a.delay_ms * interval '1 millisecond') d (not_before)
 ), stored as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
-        deadline, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce, debounce_max, queued_at)
-    select subsystem, key, type, 'queued', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
+        deadline, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at,
+        queued_at)
+    select subsystem, key, type, case when not_before is null then 'queued' else 'scheduled' end, attempts_max, payload,
+        sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
         subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, urgent, run, priority, group_name,
-        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', gaia.publish_time(published_at)
+        group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', not_before, expires_at,
+        case when not_before is null then gaia.publish_time(published_at) end
     from arrived
-    where not is_refused
+    where refusal is null
     order by subsystem, key
     on conflict (subsystem, key) do update set message_seen_at = null
     where j.type = excluded.type and j.payload_hash = excluded.payload_hash and gaia.is_takeable(j)
     returning j.subsystem, j.key
 )
-select subsystem, key, true as is_stored from stored
+select subsystem, key, null as refusal from stored
 union all
-select subsystem, key, false from arrived where is_refused;
+select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored
--- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival. The reply queue of a
--- repeat becomes a waiter, since its delivery is acknowledged.
+-- Follows `SQL.storeJobs` in its transaction, and puts its jobs into the backlog in the order of their arrival, or schedules them if
+-- they have a delay. The reply queue of a repeat becomes a waiter, since its delivery is acknowledged.
 -- $1 subsystems, $2 keys, $3 reply-tos, $4 correlation ids
 with stored as materialized (
-    select a.*, j.finished_at, (a.reply_to, coalesce(a.correlation_id, a.key))
+    select a.*, j.finished_at, j.not_before, (a.reply_to, coalesce(a.correlation_id, a.key))
         is distinct from (j.reply_to, coalesce(j.correlation_id, a.key)) as is_repeat
     from unnest($1::text[], $2::text[], $3::text[], $4::text[]) with ordinality as a (subsystem, key, reply_to, correlation_id, number)
     cross join lateral (
         -- Only the rows that this transaction has written.
-        select reply_to, correlation_id, finished_at from gaia.job
+        select reply_to, correlation_id, finished_at, not_before from gaia.job
         where subsystem = a.subsystem and key = a.key and xmin = pg_current_xact_id_if_assigned()::xid offset 0
     ) j
+), delayed as (
+    -- A microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
+    select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled' from stored
+    where not_before > now() and finished_at is null
+    order by subsystem, key
+    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
 ), noted as (
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select subsystem, key, reply_to, coalesce(correlation_id, key) from stored where is_repeat and reply_to is not null

@@ -157,6 +157,11 @@ select case state when 'running' then gaia.rescue(subsystem, array[key])::text e
 from waiting
 order by subsystem, key;
 
+-- name: expireJobs
+-- No row: the term has ended.
+-- $1 term, $2 at most
+select gaia.expire_jobs($2::int4) from gaia.leader where term = $1;
+
 -- name: resolve
 -- A decision about an earlier run must not count for a later one, so the operator can name the fencing token that they saw.
 -- $1 subsystem, $2 key, $3 decision, $4 output, $5 reason, $6 token or null, $7 step or null

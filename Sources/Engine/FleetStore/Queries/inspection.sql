@@ -7,6 +7,7 @@ select j.subsystem, j.key, j.type, j.state, j.attempt, j.attempts_max, j.token, 
     -- A job that waits for the end of a pause has no such time yet.
     case when not exists (select from gaia.scheduled_job h where h.subsystem = j.subsystem and h.key = j.key and h.reason || '' = 'held')
         then gaia.known_time(j.not_before, j.steps) end as not_before, j.deadline_at,
+    case when j.claimed_at is null and j.finished_at is null then j.expires_at end as expires_at,
     j.steps > 0 or exists (select from gaia.signal g where g.key = j.key and g.subsystem = j.subsystem offset 0) as has_steps_or_signals,
     j.queued_at, j.started_at, j.claimed_at, j.finished_at, j.output, j.errors::text as errors,
     gaia.first_wait(j.created_at, j.queued_at, j.started_at, j.started_at) as wait_us,

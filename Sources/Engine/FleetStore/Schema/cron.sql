@@ -96,7 +96,7 @@ language sql stable as $$
 $$;
 
 -- Creates a job of a schedule, which starts a run that is named like its key. Returns false if another producer's job has the key.
-create or replace function gaia.cron_enqueue(c gaia.cron, the_key text) returns boolean
+create or replace function gaia.cron_enqueue(c gaia.cron, the_key text, the_tick timestamptz) returns boolean
 language plpgsql as $$
 declare
     the_subsystem constant text := split_part(c.type, '.', 1);
@@ -107,11 +107,11 @@ begin
     -- by hand.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run)
+        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
     values (
         the_subsystem, the_key, c.type, 'scheduled', c.attempts_max, c.payload, c.reply_to, c.correlation_id, c.subject,
         the_producer, now(), c.deadline, c.backoff, c.urgent, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max,
-        the_key)
+        the_key, the_tick + c.expires_in)
     on conflict (subsystem, key) do nothing;
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
@@ -251,7 +251,7 @@ begin
     end if;
 
     begin
-        is_created := gaia.cron_enqueue(c, the_key);
+        is_created := gaia.cron_enqueue(c, the_key, the_tick);
     exception when lock_not_available then
         update gaia.cron set waits_for = null, retry_at = now() + interval '1 second' where name = c.name;
         return query select 'locked', 1::bigint, the_tick, the_tick, the_job where c.retry_at is null or c.waits_for is not null;
@@ -291,7 +291,7 @@ begin
     elsif predecessor is not null then
         outcome := 'overlap';
         job := predecessor;
-    elsif gaia.cron_enqueue(c, the_key) then
+    elsif gaia.cron_enqueue(c, the_key, now()) then
         outcome := 'scheduled';
         update gaia.cron set last_at = now() where name = c.name;
     else

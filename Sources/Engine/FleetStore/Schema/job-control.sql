@@ -14,14 +14,14 @@ create or replace function gaia.enqueue(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null
+    run text default null, expires_at timestamptz default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
 declare
     answer text := gaia.enqueue_known(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
-        group_failure, debounce, debounce_max, run);
+        group_failure, debounce, debounce_max, run, expires_at);
     refusal record;
 begin
     -- Checked last, so that a malformed type gets its own error. This error rolls the insert back.
@@ -62,7 +62,7 @@ create or replace function gaia.enqueue_known(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null
+    run text default null, expires_at timestamptz default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
@@ -95,6 +95,9 @@ begin
         raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 100 years, deadline above 0'
             using errcode = 'invalid_parameter_value';
     end if;
+    if expires_at not between '1970-01-01Z' and '9999-12-31Z' then
+        raise exception 'expires_at must be between the years 1970 and 9999, or null for never' using errcode = 'invalid_parameter_value';
+    end if;
     if backoff !~ '^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$' then
         raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
             hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
@@ -111,11 +114,11 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run)
+            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
             'sql', now() + delay, deadline, backoff, urgent, priority, group_name, group_failure is not distinct from 'skip', debounce,
-            debounce_max, run)
+            debounce_max, run, expires_at)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;
         exit when made;
@@ -129,6 +132,10 @@ begin
         if (priority <> 0 or group_name is not null) and not gaia.is_fair(the_subsystem) and gaia.takes(type) then
             raise exception 'a job with a % needs the mode fair; to switch: gaia subsystem set % --mode fair',
                 case when group_name is null then 'priority' else 'group' end, the_subsystem using errcode = 'invalid_parameter_value';
+        end if;
+        if delay > '0' and now() + delay >= expires_at then
+            raise exception 'the job would expire during its delay; shorten the delay, or let it expire later'
+                using errcode = 'invalid_parameter_value';
         end if;
         if group_name is not null then
             perform gaia.reserve_places(array[the_subsystem], array[key]);

@@ -45,18 +45,18 @@ begin
     return (select reason from gaia.run_cancellation where hash = gaia.run_hash(the_run) and (includes_cleanup or not is_cleanup));
 end $$;
 
--- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'step' (a step that must
--- not be repeated has begun), or the job's next state.
+-- The error of a job that ended, or lost its worker, without a report from a handler. `cause` is 'deadline', 'expired', 'step' (a step
+-- that must not be repeated has begun), or the job's next state.
 create or replace function gaia.error_of(
     the_subsystem text, the_key text, cause text, the_attempt integer, lost_worker bigint, the_run text default null) returns jsonb
 language sql stable as $$
     select jsonb_build_object(
         'kind', case cause
             when 'cancelled' then 'cancelled' when 'indeterminate' then 'unsafe' when 'step' then 'unsafe'
-            when 'discarded' then 'permanent' when 'deadline' then 'permanent' else 'transient' end,
+            when 'discarded' then 'permanent' when 'deadline' then 'permanent' when 'expired' then 'permanent' else 'transient' end,
         'code', case cause
             when 'cancelled' then 'cancelled' when 'discarded' then 'poison' when 'deadline' then 'deadline'
-            when 'step' then 'step.indeterminate' else 'worker-lost' end,
+            when 'expired' then 'expired' when 'step' then 'step.indeterminate' else 'worker-lost' end,
         'message', case cause
             when 'cancelled' then coalesce(
                 (select c.reason from gaia.cancellation c where c.subsystem = the_subsystem and c.key = the_key),
@@ -70,6 +70,7 @@ language sql stable as $$
             when 'discarded' then
                 'its worker was lost three times, the last time while it ran only this job'
             when 'deadline' then 'the job did not finish before its deadline'
+            when 'expired' then 'the job expired before a worker started it'
             else 'its worker was lost while it ran' end,
         'attempt', the_attempt,
         'worker', coalesce((select w.name from gaia.worker w where w.id = lost_worker), ''),
@@ -220,8 +221,8 @@ language sql immutable as $$
 $$;
 
 -- What a claim writes into a stored job that can start. The job ends instead if gaia.without_owner ends it, if there is a request to
--- cancel it or its run, or if its deadline has passed. It also ends if an earlier attempt has left a step that must not be repeated
--- without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
+-- cancel it or its run, or if its deadline or its expiry has passed. It also ends if an earlier attempt has left a step that must not be
+-- repeated without a result. PostgreSQL inlines this function, so keep it one stable SQL statement.
 create or replace function gaia.claim_of(
     j gaia.job, me bigint, my_epoch integer, is_cancelled boolean, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
 returns table (
@@ -229,7 +230,7 @@ returns table (
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
     finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz)
 language sql stable as $$
-    select case when has_ended then (free).state when cause = 'cancelled' then cause when cause = 'deadline' then 'discarded'
+    select case when has_ended then (free).state when cause = 'cancelled' then cause when cause in ('deadline', 'expired') then 'discarded'
             when cause = 'step' then 'indeterminate' else 'running' end,
         (free).attempt + (not has_ended and cause is null)::integer,
         case j.attempts_max when 0 then type_attempts_max else j.attempts_max end,
@@ -247,7 +248,8 @@ language sql stable as $$
             select case when j.state = 'running' then gaia.without_owner(j, j.worker = me and j.epoch = my_epoch) else j end as free,
                 case when j.steps_started > 0 then 'step'
                     when is_cancelled or gaia.run_cancel_reason(j.run, j.is_cleanup) is not null then 'cancelled'
-                    when j.deadline_at <= now() then 'deadline' end as cause
+                    when j.deadline_at <= now() then 'deadline'
+                    when j.expires_at <= now() and j.claimed_at is null then 'expired' end as cause
             offset 0
         ) f
     ) f
@@ -313,10 +315,11 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
 $$;
 
 -- Whether another job can have this job's key. A job that was discarded before any worker claimed it has done nothing, so it does not
--- use up its key, unless it still has a place in the backlog.
+-- use up its key, unless it still has a place in the backlog. An expired job keeps its key, so that a late repeat does not run.
 create or replace function gaia.is_free(j gaia.job) returns boolean
 language sql stable as $$
     select j.state = 'discarded' and j.claimed_at is null and not j.is_called and not gaia.is_in_backlog(j.subsystem, j.key)
+        and j.errors -> -1 ->> 'code' is distinct from 'expired'
 $$;
 
 -- Deletes the jobs whose keys are free, with their other rows, and does not change any other job. Waiters and signals are deleted too:
@@ -459,6 +462,33 @@ begin
     on conflict (subsystem, key) do update set due_at = now(), reason = excluded.reason, worker = null, epoch = null;
 end $$;
 revoke execute on function gaia.publish_now from public;
+
+-- Discards the jobs whose expiry has passed before their first claim, whatever they wait for. Jobs that another transaction has locked
+-- are left to the next call. Returns how many jobs it has looked at.
+create or replace function gaia.expire_jobs(jobs_max integer) returns integer
+language plpgsql as $$
+declare
+    due constant tid[] := array(
+        select ctid from gaia.job where expires_at <= now() order by expires_at limit jobs_max for no key update skip locked);
+    subsystems text[];
+    keys text[];
+begin
+    with expired as (
+        update gaia.job
+        set state = 'discarded', token = token + 1, not_before = null, expires_at = null, finished_at = now(),
+            -- The payload of a job from SQL is normalised only when the job is due.
+            payload_hash = coalesce(payload_hash, sha256(convert_to(payload, 'UTF8'))),
+            errors = gaia.with_error(errors, gaia.error_of(subsystem, key, 'expired', 0, null))
+        where ctid = any (due) and claimed_at is null and finished_at is null
+        returning subsystem, key
+    )
+    select array_agg(subsystem), array_agg(key) into subsystems, keys from expired;
+    -- The others have started or ended in time. They leave the index.
+    update gaia.job set expires_at = null where ctid = any (due);
+    perform gaia.publish_now(subsystem, key) from unnest(subsystems, keys) as n (subsystem, key) order by subsystem, key;
+    return cardinality(due);
+end $$;
+revoke execute on function gaia.expire_jobs from public;
 
 -- The subsystems that have jobs, with one index lookup for each. With it, a search by key alone can use the primary key.
 create or replace recursive view gaia.job_subsystem (name) as

@@ -126,6 +126,8 @@ create table gaia.job (
     not_before timestamptz,
     -- When a delayed job was first due. Its age counts from then.
     due_at timestamptz,
+    -- When the job is discarded, unless a worker has claimed it before. The leader clears it when that time has passed.
+    expires_at timestamptz,
     -- How long the job can take in all, and when that time ends: see gaia.start_deadline.
     deadline interval,
     deadline_at timestamptz,
@@ -210,6 +212,7 @@ create index job_subject on gaia.job (subject text_pattern_ops, created_at, hash
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
 -- With this condition, no statement about one run can use it.
 create index job_run_recent on gaia.job (created_at, run) where run <> '';
+create index job_expiring on gaia.job (expires_at) where expires_at is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
 
 -- The member of a type's payload that has the id of a person. With `list`, each entry of that list has the member.
@@ -483,6 +486,8 @@ create table gaia.cron (
     correlation_id text,
     subject text,
     attempts_max integer not null default 0,
+    -- Each job expires this long after its tick.
+    expires_in interval,
     deadline interval,
     backoff text,
     urgent boolean not null default false,

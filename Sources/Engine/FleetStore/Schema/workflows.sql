@@ -151,7 +151,7 @@ create or replace function gaia.enqueue_after(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null
+    run text default null, expires_at timestamptz default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- As in FleetStore.keyed: the caller's session may have planned these statements when the tables were empty.
@@ -184,7 +184,7 @@ begin
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
-        group_failure, debounce, debounce_max, run);
+        group_failure, debounce, debounce_max, run, expires_at);
     if after = '[]' then
         return answer;
     elsif answer = 'scheduled' then
@@ -255,7 +255,9 @@ begin
             (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
-            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond', coalesce(child ->> 'run', the_run)) = 'scheduled' then
+            (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond', coalesce(child ->> 'run', the_run),
+            coalesce((child ->> 'expires_at')::timestamptz, now() + (child ->> 'expires_in_ms')::bigint * interval '1 millisecond')
+        ) = 'scheduled' then
             update gaia.job set producer = the_subsystem || '/' || the_key, traceparent = the_traceparent,
                 is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
             where subsystem = split_part(child ->> 'type', '.', 1) and key = child ->> 'key';

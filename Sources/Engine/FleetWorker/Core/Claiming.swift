@@ -169,6 +169,7 @@ extension WorkerCore {
                         + "This job was not run: publish it again with a new key")
             case .needsFairMode:
                 refuse(arrival, .malformed, arrival.job.modeRefusal)
+            case .expiresInDelay: refuse(arrival, .malformed, JobExpiry.delayRefusal)
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
             case .again: again.append(arrival)

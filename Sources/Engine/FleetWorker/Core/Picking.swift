@@ -96,9 +96,12 @@ struct Picking: Sendable {
 ///
 /// Crash table: if the worker dies at any step, the leader's sweep does for its picked jobs what the broker does for its messages.
 extension WorkerCore {
-    /// Whether a delivery is a message that goes into the backlog instead of a slot.
+    /// Whether a delivery is a message that goes into the backlog instead of a slot. A job with a delay or an expiry does so in any
+    /// mode: the leader must see its times, and the claims of other jobs need not know about them.
     func isForBacklog(_ arrival: Arrival) -> Bool {
-        arrival.tag.message != nil && (arrival.job.needsBacklog || picking.isUsed(arrival.identity.subsystem))
+        guard arrival.tag.message != nil else { return false }
+        return arrival.job.needsBacklog || arrival.delay != nil || arrival.job.expiry != nil
+            || picking.isUsed(arrival.identity.subsystem)
     }
 
     mutating func follow(_ states: [String: BacklogState]) {

@@ -156,6 +156,7 @@ extension DashboardPages {
             case .scheduled: return "The job was enqueued."
             case .duplicate: return "The same job exists already."
             case .needsFairMode: throw PageError(job.modeRefusal)
+            case .expiresInDelay: throw PageError(JobExpiry.delayRefusal)
             case .conflict, .cycle, .upstreamNotAdded:
                 throw PageError("Another job has this key. Choose a different one.", status: 409)
             }

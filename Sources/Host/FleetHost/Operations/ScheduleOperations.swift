@@ -24,7 +24,7 @@ package struct ScheduleView: Codable, Sendable {
     /// Nil if the caller cannot read the jobs of the type.
     package let payload: RawJSON?
     package let replyTo, correlationID, subject: String?
-    package let deadline: Int64?
+    package let deadline, expiresIn: Int64?
     package let attemptsMax: Int?
     package let priority: Int
     package let group, groupFailure: String?
@@ -49,6 +49,7 @@ package struct ScheduleView: Codable, Sendable {
         case replyTo = "reply_to"
         case correlationID = "correlation_id"
         case deadline = "deadline_ms"
+        case expiresIn = "expires_in_ms"
         case attemptsMax = "max_attempts"
         case skippedTicks = "skipped_ticks"
     }
@@ -67,6 +68,7 @@ package struct ScheduleView: Codable, Sendable {
         payload = readable.map { RawJSON(unchecked: $0.payload) }
         (replyTo, correlationID, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
+        expiresIn = record.expiresIn?.milliseconds
         debounce = record.group?.debounce?.quietTime.milliseconds
         debounceMax = record.group?.debounce?.delayMax.milliseconds
     }
@@ -85,7 +87,7 @@ package struct ScheduleView: Codable, Sendable {
             ("state", state), ("latest runs", tally), ("invalid because", fault), ("waits for", waitsFor),
             ("every", every), ("zone", zone),
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
-            ("deadline", time(deadline)),
+            ("expires in", time(expiresIn)), ("deadline", time(deadline)),
             ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),
             ("reply to", replyTo), ("correlation id", correlationID), ("subject", subject),
             ("priority", priority == 0 ? nil : String(priority)), ("group", group), ("group failure", groupFailure),

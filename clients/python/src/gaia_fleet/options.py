@@ -3,7 +3,7 @@
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
 Dependency = str | dict[str, Any]
@@ -22,6 +22,8 @@ class Options(TypedDict, total=False):
     debounce: timedelta
     debounce_max: timedelta
     delay: timedelta
+    expires_at: datetime
+    expires_in: timedelta
     deadline: timedelta
     attempts: int
     backoff: str
@@ -65,7 +67,11 @@ def members(options: Options) -> dict[str, Any]:
             raise TypeError(f"'{name}' is not an option of a job; use one of {', '.join(Options.__annotations__)}")
         if name == "after" and not (isinstance(value, list | tuple) and all(isinstance(one, str | dict) for one in value)):
             raise TypeError("'after' must be a list of job ids, such as [first.id, always(second.id)]")
-        if Options.__annotations__[name] is not timedelta:
+        if name == "expires_at":
+            if not isinstance(value, datetime) or value.utcoffset() is None:
+                raise TypeError("'expires_at' must be a datetime with a time zone")
+            found[name] = value.isoformat()
+        elif Options.__annotations__[name] is not timedelta:
             found["max_attempts" if name == "attempts" else name] = value
         elif isinstance(value, timedelta):
             found[f"{name}_ms"] = milliseconds(value)

@@ -22,6 +22,9 @@ def enqueue(job: NewJob, transaction: Transaction) -> None:
         if name in ("payload", "after"):
             arguments.append(f"{name} => %s::jsonb")
             values.append(json.dumps(value))
+        elif name == "expires_in_ms":
+            arguments.append("expires_at => clock_timestamp() + %s")
+            values.append(timedelta(milliseconds=value))
         else:
             arguments.append(f"{'group_name' if name == 'group' else name.removesuffix('_ms')} => %s")
             values.append(timedelta(milliseconds=value) if name.endswith("_ms") else value)
