@@ -358,7 +358,7 @@ let package = Package(
             "ProcessSubsystemTests",
             [
                 "FleetTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
-                "RootedFiles", "TestSupport",
+                "FleetObservability", "RootedFiles", "TestSupport",
             ],
             exclude: ["Resources"]),
         subsystems.tests(

@@ -85,10 +85,13 @@ channels:
     parameters:
       event:
         enum: [job.retrying, job.snoozed, job.suspended, job.progress, job.discarded, job.cancelled, job.indeterminate,
-          job.rejected, job.blocked, subject.done, subject.retried, subject.failed, subject.slow]
+          job.rejected, job.blocked, subject.done, subject.retried, subject.failed, subject.slow,
+          session.registered, session.left, session.lost, session.task-taken, session.task-ended]
     messages:
       jobEvent: {$ref: "#/components/messages/jobEvent"}
       subjectEvent: {$ref: "#/components/messages/subjectEvent"}
+      sessionEvent: {$ref: "#/components/messages/sessionEvent"}
+      taskEvent: {$ref: "#/components/messages/taskEvent"}
       blocked: {$ref: "#/components/messages/blocked"}
       rejection: {$ref: "#/components/messages/rejection"}
     bindings: {amqp: {exchange: {name: gaia.events}}}
@@ -252,6 +255,40 @@ components:
             type: object
             required: [type, key, upstream]
             properties: {type: *text, key: *text, upstream: {$ref: "#/components/schemas/UpstreamJob"}}
+    sessionEvent:
+      summary: A session has registered, has left, or is lost because its lease has expired or another process has taken its name.
+      <<: *event
+      payload:
+        <<: *cloudEvent
+        properties:
+          <<: *attributes
+          type: {enum: [gaia.session.registered, gaia.session.left, gaia.session.lost]}
+          data:
+            type: object
+            required: [session, session_id]
+            properties: &session
+              session: {type: string, description: Its name.}
+              session_id: {type: integer, description: The `worker` in the answer to its registration.}
+    taskEvent:
+      summary: A session has taken a task, or no longer has it.
+      <<: *event
+      payload:
+        <<: *cloudEvent
+        properties:
+          <<: *attributes
+          type: {enum: [gaia.session.task-taken, gaia.session.task-ended]}
+          data:
+            type: object
+            required: [session, session_id, type, key, attempt]
+            properties:
+              <<: *session
+              type: *text
+              key: *text
+              attempt: {type: integer}
+              lesson: {type: string, description: Only if the task has no subject.}
+              state:
+                description: Only at the end. With the last three states, a session can take the task again.
+                enum: [succeeded, discarded, cancelled, indeterminate, queued, scheduled, retrying]
     alert:
       summary: An alert has a new state.
       <<: *event

@@ -59,6 +59,7 @@ def check_names(document: dict[str, Any]) -> None:
     events = [f"job.{kind}" for kind in cases("OutgoingMessages.swift", "Kind")]
     events += [f"subject.{kind}" for kind in cases("SubjectEvent.swift", "Kind")]
     events += find(r'\.event\(\s*"([\w.]+)"') + find(r"into gaia\.outbox .*\s+values \('([\w.]+)'", "*.sql")
+    events += find(r"publish_session_event\('([\w.-]+)'", "*.sql")
     require_same(events, document["channels"]["events"]["parameters"]["event"]["enum"], "events", "amqp.yaml")
 
 

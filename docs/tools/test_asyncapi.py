@@ -72,7 +72,7 @@ class Service:
 
     def receive(self, _: object, delivery: Any, properties: pika.BasicProperties, body: bytes) -> None:
         sent = [op["channel"]["$ref"].split("/")[-1] for op in DOCUMENT["operations"].values() if op["action"] == "send"]
-        is_own = re.match(r"job\.|subject\.|class\.", delivery.routing_key)
+        is_own = re.match(r"job\.|subject\.|session\.|class\.", delivery.routing_key)
         channel = next(
             name
             for name in ["replies", *sent]

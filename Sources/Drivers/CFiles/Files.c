@@ -7,6 +7,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <linux/openat2.h>
 #include <stdio.h>
 #include <string.h>
@@ -45,6 +46,15 @@ int gaia_set_attribute(int descriptor, const char *name, const void *value, size
 
 ssize_t gaia_get_attribute(int descriptor, const char *name, void *value, size_t capacity) {
     return fgetxattr(descriptor, name, value, capacity);
+}
+
+int gaia_remove_attribute(int descriptor, const char *name) { return fremovexattr(descriptor, name); }
+
+ssize_t gaia_get_attribute_at(int directory, const char *entry, const char *name, void *value, size_t capacity) {
+    // Linux has getxattrat only from 6.13 on.
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "/proc/self/fd/%d/%s", directory, entry);
+    return lgetxattr(path, name, value, capacity);
 }
 
 // A DIR under another name, so that users of the header need not include <dirent.h>.

@@ -150,19 +150,38 @@ size_t tree_kill_round(struct excluded_children spared) {
     return seen_count;
 }
 
-static uint64_t resident_bytes(pid_t process) {
-    char path[32];
-    snprintf(path, sizeof path, "/proc/%d/statm", (int)process);
-    int file = open(path, O_RDONLY | O_CLOEXEC);
-    if (file < 0) return 0;
-    char text[128];
-    ssize_t count = read(file, text, sizeof text - 1);
-    close(file);
-    if (count <= 0) return 0;
-    text[count] = '\0';
-    unsigned long long pages;
-    if (sscanf(text, "%*u %llu", &pages) != 1) return 0;
-    return pages * (uint64_t)sysconf(_SC_PAGESIZE);
+/// The memory that a file such as /proc/PID/status reports. Page tables count, because a program can fill the machine with them by
+/// only reading a huge range of addresses.
+static uint64_t memory_in_status(const char *path) {
+    FILE *file = fopen(path, "re");
+    if (file == NULL) return 0;
+    uint64_t bytes = 0;
+    char line[256];
+    unsigned long long kib;
+    while (fgets(line, sizeof line, file) != NULL)
+        if (sscanf(line, "VmRSS: %llu", &kib) == 1 || sscanf(line, "VmSwap: %llu", &kib) == 1 ||
+            sscanf(line, "VmPTE: %llu", &kib) == 1)
+            bytes += kib << 10;
+    fclose(file);
+    return bytes;
+}
+
+/// All threads of a process report the same memory, except those that have ended. The main thread can be one of these.
+static uint64_t memory_of(pid_t process) {
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/task", (int)process);
+    DIR *directory = opendir(path);
+    if (directory == NULL) return 0;
+    uint64_t bytes = 0;
+    struct dirent *thread;
+    while (bytes == 0 && (thread = readdir(directory)) != NULL) {
+        if (thread->d_name[0] == '.') continue;
+        char status[sizeof path + sizeof thread->d_name + 16];
+        snprintf(status, sizeof status, "%s/%s/status", path, thread->d_name);
+        bytes = memory_in_status(status);
+    }
+    closedir(directory);
+    return bytes;
 }
 
 struct tree_size tree_measure(size_t processes_max) {
@@ -173,7 +192,7 @@ struct tree_size tree_measure(size_t processes_max) {
     for (size_t index = 0; index < seen_count && seen_count <= processes_max; index++) {
         struct entry entry = {.threads = 1};
         if (!read_entry(seen[index].id, &entry)) continue;
-        size.resident_bytes += resident_bytes(seen[index].id);
+        size.memory_bytes += memory_of(seen[index].id);
         note_children_of(seen[index].id, entry.threads);
     }
     size.processes = seen_count;

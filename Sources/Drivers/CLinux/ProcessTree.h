@@ -15,7 +15,7 @@ struct excluded_children {
 
 struct tree_size {
     size_t processes;
-    uint64_t resident_bytes;
+    uint64_t memory_bytes;  // resident, swapped out, or in page tables
 };
 
 /// Counts all descendants and their memory in one walk through /proc. It stops as soon as it has seen more than `processes_max`,

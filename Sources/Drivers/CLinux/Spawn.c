@@ -73,7 +73,6 @@ static void set_limits(const struct gaia_spawn_limits *limits, int report) {
     limit(RLIMIT_FSIZE, limits->file_bytes, 0, report);
     limit(RLIMIT_NOFILE, limits->open_files, 0, report);
     limit(RLIMIT_NPROC, limits->user_processes, 0, report);
-    limit(RLIMIT_AS, limits->address_space_bytes, 0, report);
 }
 
 /// Makes the OOM killer choose this child sooner. Raising the score needs no privilege. If /proc is missing, the child runs with

@@ -5,12 +5,14 @@
 #include "Supervisor.h"
 
 #include <errno.h>
+#include <linux/sockios.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
@@ -29,6 +31,9 @@ static const struct excluded_children exclude_none = {0};
 /// a fork bomb is found while it is small, and a long job is not checked more often than needed.
 static const int64_t first_watch_milliseconds = 10;
 
+/// How fast we expect a job to fill memory at most: about 8 GB a second.
+static const uint64_t growth_bytes_per_millisecond = 8 << 20;
+
 /// How long to wait for killed processes to end before looking for more.
 static const int kill_round_milliseconds = 20;
 
@@ -39,6 +44,7 @@ struct job {
     const struct gaia_job_request *request;
     pid_t program;
     bool has_program_ended;
+    uint64_t memory_bytes;  // at the last check
     struct gaia_job_report report;
 };
 
@@ -177,14 +183,34 @@ static void kill_all(struct job *job) {
 
 // MARK: - Monitoring
 
+/// Tells the worker how much memory the job uses, unless it has not read the previous report. So the last report always has room.
+static void report_memory(const struct job *job) {
+    int unread;
+    if (job->memory_bytes == 0 || ioctl(job->control, SIOCOUTQ, &unread) != 0 || unread > 0) return;
+    send_report(job->control, &(struct gaia_job_report){.memory_bytes = job->memory_bytes});
+}
+
+/// The time to the next check. It is shorter than `interval` if the job could reach its memory limit before that.
+static int64_t time_to_check(const struct job *job, int64_t interval) {
+    uint64_t limit = job->request->tree_memory_bytes;
+    if (limit == 0) return interval;
+    uint64_t room = limit > job->memory_bytes ? limit - job->memory_bytes : 0;
+    int64_t safe = first_watch_milliseconds + (int64_t)(room / growth_bytes_per_millisecond);
+    return safe < interval ? safe : interval;
+}
+
 /// Checks the limits on the tree's processes and memory.
 static bool is_within_limits(struct job *job) {
     const struct gaia_job_request *request = job->request;
     struct tree_size size = tree_measure(request->tree_processes != 0 ? request->tree_processes : SIZE_MAX);
+    // Between fork and exec, a child seems to double the memory of its parent. So several processes must exceed the limit twice.
+    bool is_sure = size.processes == 1 || job->memory_bytes > request->tree_memory_bytes;
+    job->memory_bytes = size.memory_bytes;
+    report_memory(job);
     if (size.processes > job->report.processes_max) job->report.processes_max = (uint32_t)size.processes;
     if (request->tree_processes != 0 && size.processes > request->tree_processes)
         job->report.limit = GAIA_JOB_LIMIT_PROCESSES;
-    else if (request->tree_memory_bytes != 0 && size.resident_bytes > request->tree_memory_bytes)
+    else if (request->tree_memory_bytes != 0 && size.memory_bytes > request->tree_memory_bytes && is_sure)
         job->report.limit = GAIA_JOB_LIMIT_MEMORY;
     return job->report.limit == GAIA_JOB_LIMIT_NONE;
 }
@@ -228,7 +254,7 @@ static void watch(struct job *job) {
         if (now >= next_check) {
             if (!is_within_limits(job)) return;
             if (interval * 2 <= (int64_t)job->request->watch_milliseconds) interval *= 2;
-            next_check = now + interval;
+            next_check = now_milliseconds() + time_to_check(job, interval);
         }
         int64_t wait = (next_check < deadline ? next_check : deadline) - now;
         struct pollfd events[] = {

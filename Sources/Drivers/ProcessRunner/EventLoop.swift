@@ -154,6 +154,7 @@ final class EventLoop {
         guard let run = runs[ticket], run.report == nil else { return }
         var report = gaia_job_report()
         switch gaia_control_receive(run.control, &report) {
+        case 1 where report.memory_bytes > 0: run.onMemory?(Int(report.memory_bytes))
         case 1:
             run.report = report
             forget(run.control)

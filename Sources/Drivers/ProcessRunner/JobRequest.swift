@@ -14,7 +14,7 @@ enum JobRequest {
         var request = gaia_job_request()
         let limits = command.limits
         request.limits = gaia_spawn_limits(
-            address_space_bytes: UInt64(limits.addressSpaceBytes ?? 0), cpu_seconds: UInt64(limits.cpuSeconds ?? 0),
+            cpu_seconds: UInt64(limits.cpuSeconds ?? 0),
             file_bytes: UInt64(limits.fileBytes ?? 0), open_files: UInt64(limits.openFiles ?? 0),
             user_processes: UInt64(limits.userProcesses ?? 0))
         request.tree_memory_bytes = UInt64(limits.treeMemoryBytes ?? 0)

@@ -13,6 +13,8 @@ package struct ProcessCommand: Sendable {
     package var error: OutputPlan
     /// Called with each piece of an output that is captured, also after its limit. It must not wait: all runs share its thread.
     package var onOutput, onError: OutputObserver?
+    /// Called at intervals with the bytes of memory that all its processes use. It must not wait either.
+    package var onMemory: (@Sendable (Int) -> Void)?
     /// A socket for both standard input and standard output, instead of `input` and `output`.
     package var channel: InheritedSocket?
     /// The time until it gets SIGTERM.
@@ -70,8 +72,6 @@ package enum OutputPlan: Sendable {
 
 /// Limits of a program and of all processes that it starts; nil means no limit.
 package struct ProcessLimits: Sendable, Hashable {
-    /// Per process. Allocations fail above it.
-    package var addressSpaceBytes: Int?
     /// Per process. SIGXCPU ends it above this.
     package var cpuSeconds: Int?
     /// Per written file. SIGXFSZ ends the process above this.
@@ -80,17 +80,16 @@ package struct ProcessLimits: Sendable, Hashable {
     package var openFiles: Int?
     /// Processes and threads of the account on the whole machine. Forks fail above it. The kernel exempts root.
     package var userProcesses: Int?
-    /// Resident memory of all its processes; shared pages count for each. It is checked at intervals, and the run is killed above
-    /// it.
+    /// Memory that all its processes use; shared pages count for each, and reserved addresses do not count. It is checked at
+    /// intervals, and the run is killed above it.
     package var treeMemoryBytes: Int?
     /// Number of processes at once. It is checked at intervals, and the run is killed above it.
     package var treeProcesses: Int?
 
     package init(
-        addressSpaceBytes: Int? = nil, cpuSeconds: Int? = nil, fileBytes: Int? = nil, openFiles: Int? = nil,
+        cpuSeconds: Int? = nil, fileBytes: Int? = nil, openFiles: Int? = nil,
         userProcesses: Int? = nil, treeMemoryBytes: Int? = nil, treeProcesses: Int? = nil
     ) {
-        self.addressSpaceBytes = addressSpaceBytes
         self.cpuSeconds = cpuSeconds
         self.fileBytes = fileBytes
         self.openFiles = openFiles

@@ -9,6 +9,7 @@ final class Run {
     var stages: RunStages
     let output: OutputReader
     let error: OutputReader
+    let onMemory: (@Sendable (Int) -> Void)?
     /// Once it is set, all processes of the run have ended.
     var report: gaia_job_report?
 
@@ -19,6 +20,7 @@ final class Run {
             start: start, timeout: command.timeout, grace: command.grace, cancellationGrace: command.cancellationGrace)
         output = OutputReader(request.output, command.output, command.onOutput)
         error = OutputReader(request.error, command.error, command.onError)
+        onMemory = command.onMemory
         self.promise = promise
     }
 

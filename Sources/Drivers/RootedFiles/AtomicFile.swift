@@ -25,6 +25,8 @@ package struct FileWriter: Sendable, Hashable {
 /// The name of the temporary file is derived from the job's key, the target and the fencing token. So two attempts never write to
 /// the same file, and a later attempt can delete those of earlier ones without listing the directory. An outdated attempt cannot
 /// rename its temporary file once it was deleted.
+///
+/// Every job that replaces a file's content does it here, so ``Access`` decides for all of them who can read the result.
 package struct AtomicFile: ~Copyable, Sendable {
     /// What must be at the target path before the commit.
     package enum Placement: String, Sendable, Codable, CaseIterable {
@@ -34,6 +36,40 @@ package struct AtomicFile: ~Copyable, Sendable {
         case absent
         /// A file, which is replaced.
         case present
+    }
+
+    /// Who can use the file. By default it gets the permissions of the file that it replaces. A new file gets what the kernel
+    /// makes of mode 0o640, with the umask and with the group and default ACL of its directory.
+    package enum Access: Sendable {
+        case usual
+        /// The job has asked for this mode.
+        case mode(UInt32)
+        /// It is a copy of a file with these permissions, and gets no more readers than that file.
+        case copy(of: FilePermissions)
+        /// It is moved from a file with these permissions, and keeps them. It gets no more readers than the file that it replaces.
+        case moved(FilePermissions)
+
+        /// - Parameter created: the permissions of the temporary file.
+        fileprivate func permissions(replacing replaced: FilePermissions?, created: FilePermissions) -> FilePermissions
+        {
+            var usual = replaced ?? created
+            switch self {
+            case .usual: break
+            case .mode(let mode): usual.mode = mode
+            case .copy(let source): return usual.narrowed(to: source)
+            case .moved(let source): return source.narrowed(to: replaced)
+            }
+            return usual
+        }
+
+        /// The mode of the temporary file, if no file is replaced. Otherwise that is private until the commit.
+        fileprivate var firstMode: UInt32 {
+            switch self {
+            case .usual: 0o640
+            case .copy(let source): 0o600 | source.mode & 0o040
+            case .mode, .moved: 0o600
+            }
+        }
     }
 
     /// How many earlier tokens to search for leftover temporary files; no retry policy allows more attempts.
@@ -46,14 +82,16 @@ package struct AtomicFile: ~Copyable, Sendable {
     private let name: String
     private let temporary: RegularFile
     private let temporaryName: String
+    private let access: Access
     /// The size that was reserved for the temporary file.
     private var reserved: Int64 = 0
     private var isPlaced = false
 
     private init(
         _ temporary: consuming RegularFile, _ temporaryName: String, for name: String,
-        in directory: consuming RootedDirectory
+        in directory: consuming RootedDirectory, access: Access
     ) {
+        self.access = access
         path = temporary.path
         self.directory = directory
         self.name = name
@@ -63,11 +101,10 @@ package struct AtomicFile: ~Copyable, Sendable {
 
     /// Creates the temporary file.
     ///
-    /// - Parameters:
-    ///   - directory: the directory of the target.
-    ///   - mode: permission bits. If nil, those of the file that is replaced, or 0o640 if there is none.
+    /// - Parameter directory: the directory of the target.
+    /// - Throws: ``FileError/Reason/denied`` if the file cannot get the owner that it must have.
     package static func open(
-        _ name: String, in directory: consuming RootedDirectory, writer: FileWriter, mode: UInt32? = nil
+        _ name: String, in directory: consuming RootedDirectory, writer: FileWriter, access: Access = .usual
     ) throws(FileError) -> AtomicFile {
         let path = directory.path.appending(name)
         let stem = temporaryStem(writer.key, path)
@@ -75,12 +112,21 @@ package struct AtomicFile: ~Copyable, Sendable {
         for token in max(1, writer.token - staleTokensMax)...max(1, writer.token) {
             try removeIfPresent("\(stem)\(token)", in: directory)
         }
-        var permissions = mode
-        if permissions == nil { permissions = try modeOfPresent(name, in: directory) }
         let temporaryName = stem + "\(writer.token)"
-        let temporary = RegularFile(
-            try makeTemporary(temporaryName, in: directory, mode: (permissions ?? 0o640) & 0o777), path)
-        return AtomicFile(temporary, temporaryName, for: name, in: directory)
+        let replaced = try directory.permissions(name)
+        var temporary = try create(
+            temporaryName, in: directory, for: path, mode: replaced == nil ? access.firstMode : 0o600)
+        let created = try temporary.permissions()
+        let wanted = access.permissions(replacing: replaced, created: created)
+        if created.mode & ~wanted.mode & 0o040 != 0 {
+            // The copy has got another group or ACL than its source. A chmod is too late for those who have opened it already.
+            try directory.remove(temporaryName)
+            temporary = try create(temporaryName, in: directory, for: path, mode: 0o600)
+        }
+        let file = AtomicFile(temporary, temporaryName, for: name, in: directory, access: access)
+        // Now, so that a job fails before it has any effect.
+        try file.temporary.setOwner(as: wanted)
+        return file
     }
 
     deinit {
@@ -158,8 +204,8 @@ package struct AtomicFile: ~Copyable, Sendable {
     /// - Throws: ``FileError/Reason/exists`` or ``FileError/Reason/notFound`` if the target is not as `placement` requires;
     ///   ``FileError/Reason/busy`` if a later attempt has deleted the temporary file.
     package mutating func commit(_ placement: Placement, syncing: Bool = true) throws(FileError) {
-        try Self.checkTarget(name, in: directory, placement)
         try trim()
+        try temporary.setPermissions(try permissions(placement))
         do {
             try directory.rename(temporaryName, to: directory, name, replacing: placement != .absent)
         } catch  where error.reason == .notFound {
@@ -167,6 +213,21 @@ package struct AtomicFile: ~Copyable, Sendable {
         }
         isPlaced = true
         if syncing { try directory.sync() }
+    }
+
+    /// Like ``commit(_:syncing:)``, but moves a file that was written elsewhere in the file system, in place of the temporary file.
+    package consuming func commit(
+        _ placement: Placement, with otherName: String, in other: borrowing RootedDirectory
+    ) throws(FileError) {
+        try other.file(otherName).setPermissions(try permissions(placement))
+        try other.rename(otherName, to: directory, name, replacing: placement != .absent)
+        try directory.sync()
+    }
+
+    /// Checks the target, and returns the permissions for its successor. They can have changed while the file was written.
+    private func permissions(_ placement: Placement) throws(FileError) -> FilePermissions {
+        try Self.checkTarget(name, in: directory, placement)
+        return access.permissions(replacing: try directory.permissions(name), created: try temporary.permissions())
     }
 
     /// - Throws: if no file can be put there. Only a regular file can be replaced, never a link, a directory or a device.
@@ -184,23 +245,13 @@ package struct AtomicFile: ~Copyable, Sendable {
         }
     }
 
-    private static func makeTemporary(
-        _ name: String, in directory: borrowing RootedDirectory, mode: UInt32
-    ) throws(FileError) -> Descriptor {
-        let subject = "\(directory.path)"
-        let descriptor = Descriptor(
-            try checked(subject) {
-                openat(
-                    directory.descriptor.number, name, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0o600)
-            })
-        do {
-            // Set separately, because the process's umask must not change the mode that a job asked for.
-            try checked(subject) { fchmod(descriptor.number, mode) }
-        } catch {
-            try removeIfPresent(name, in: directory)
-            throw error
+    private static func create(
+        _ name: String, in directory: borrowing RootedDirectory, for path: RootedPath, mode: UInt32
+    ) throws(FileError) -> RegularFile {
+        let number = try checked("\(directory.path)") {
+            openat(directory.descriptor.number, name, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, mode)
         }
-        return descriptor
+        return RegularFile(Descriptor(number), path)
     }
 
     private static func temporaryStem(_ key: String, _ path: RootedPath) -> String {
@@ -212,11 +263,5 @@ package struct AtomicFile: ~Copyable, Sendable {
         _ name: String, in directory: borrowing RootedDirectory
     ) throws(FileError) {
         do { try directory.remove(name) } catch  where error.reason == .notFound {}
-    }
-
-    private static func modeOfPresent(
-        _ name: String, in directory: borrowing RootedDirectory
-    ) throws(FileError) -> UInt32? {
-        try directory.status(name).flatMap { $0.kind == .file ? $0.mode & 0o777 : nil }
     }
 }

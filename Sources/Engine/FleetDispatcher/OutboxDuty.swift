@@ -3,7 +3,7 @@ import FleetBroker
 import FleetModel
 import FleetStore
 
-/// Publishes the events in `gaia.outbox`. A row is deleted only after a queue or stream has taken its message.
+/// Publishes the events in `gaia.outbox`. A mandatory one is deleted only after a queue or stream has taken its message.
 struct OutboxDuty: Duty {
     let store: FleetStore
     let publisher: AMQPPublisher
@@ -21,7 +21,7 @@ struct OutboxDuty: Duty {
         let outcomes = await publisher.publish(
             events.map { event in
                 var message = AMQPMessage.event(event.type, event.document, correlationID: nil)
-                (message.routingKey, message.mandatory) = (event.topic, true)
+                (message.routingKey, message.mandatory) = (event.topic, event.isMandatory)
                 return message
             })
         try await store.published(zip(events, outcomes).filter { $1 == .confirmed }.map(\.0))

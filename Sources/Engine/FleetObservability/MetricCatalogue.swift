@@ -101,6 +101,8 @@ package enum MetricCatalogue {
 
         // process
         "gaia_process_active": "Running programs.",
+        "gaia_process_memory_bytes": "Memory of all running programs, including all their processes.",
+        "gaia_process_peak_memory_bytes": "The most memory that a program used, including all its processes.",
         "gaia_process_run_seconds": "Time of a program, until its last process ended.",
         "gaia_process_cpu_seconds": "CPU time of a program, including all its processes.",
         "gaia_process_output_bytes_total": "Bytes that programs wrote to standard output and standard error.",

@@ -5,6 +5,7 @@ import PostgresClient
 package struct OutboxEvent: Sendable {
     package let id: Int64
     package let topic, type: String
+    package let isMandatory: Bool
     /// A CloudEvent. If it is published again, it has the same id.
     package let document: [UInt8]
 }
@@ -20,7 +21,7 @@ extension FleetStore {
             let data = try RawJSON(row.get("data", as: String.self)).members ?? []
             let time = try row.get("at", as: PostgresTimestamp.self).iso8601
             return try OutboxEvent(
-                id: id, topic: row.get("topic"), type: type,
+                id: id, topic: row.get("topic"), type: type, isMandatory: row.get("is_mandatory"),
                 document: CloudEvent.document(
                     // The number alone is issued again after a restore.
                     id: "\(id)/\(time)", source: "outbox", type: type, subject: row.get("subject"), time: time

@@ -36,6 +36,7 @@ final class Controller {
         socket = MasterSocket(path: configuration.socket)
         directory = try PrivateDirectory(configuration.directory, isEnterable: account != nil)
         try directory.write("replaced.acl", [])
+        try directory.write("confirmed.map", "time 0\n".utf8)
         try forgetHealth()
     }
 
@@ -44,7 +45,8 @@ final class Controller {
     /// Returns what failed. A step that fails does not stop the others: a full disk must not keep a removed token valid.
     ///
     /// - Parameter state: nil if the database has not answered yet. Then HAProxy runs with the files that are there.
-    func round(_ state: GatewayState?, keys: [PEMFiles.Key]) async -> [any Error] {
+    /// - Parameter isCurrent: whether the last attempt to read the state has succeeded.
+    func round(_ state: GatewayState?, isCurrent: Bool, keys: [PEMFiles.Key]) async -> [any Error] {
         var errors: [any Error] = []
         func step(_ body: () async throws -> Void) async {
             do { try await body() } catch { errors.append(error) }
@@ -65,6 +67,9 @@ final class Controller {
             for command in servers.map(report.commands) ?? [] {
                 await step { try await socket.run(command, in: worker) }
             }
+            // For GET /health. It is a time, so that HAProxy also notices if this process is gone.
+            let confirmation = "set map \(directory.path)/confirmed.map time \(WallClock.milliseconds / 1_000)"
+            if isCurrent, errors.isEmpty { try await socket.run(.init(confirmation), in: worker) }
         }
         return errors
     }

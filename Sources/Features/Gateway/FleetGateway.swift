@@ -98,7 +98,8 @@ package final class Gateway: Service {
             let state = shared.withLock { $0.state }
             if state != nil || controller.hasFiles {
                 let pems = keys.publicKeys.map { PEMFiles.Key(algorithm: $0.algorithm, content: Data($0.pem.utf8)) }
-                let errors = await controller.round(state, keys: pems)
+                let isCurrent = state != nil && problem(of: "database") == nil
+                let errors = await controller.round(state, isCurrent: isCurrent, keys: pems)
                 let failing = controller.failing
                 if let error = errors.first, !isReady, failing == nil, configuration.startsHAProxy {
                     try await controller.stop()

@@ -27,9 +27,10 @@ struct LiveEvent: Sendable {
         guard case .int(let offset)? = delivery.properties.headers["x-stream-offset"] else { return nil }
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
-        if topic.map(Self.isAboutJobs) == true {
+        if topic.map(Self.isOfFleet) == true {
             let type = (try? RawJSON(delivery.body))?["data"]?["type"]?.string
-            about = delivery.routingKey == "job.rejected" ? .anyJob : type.map { .job(type: $0) } ?? .anyJob
+            let withoutType: About = delivery.routingKey.hasPrefix("session.") ? .noJob : .anyJob
+            about = delivery.routingKey == "job.rejected" ? .anyJob : type.map { .job(type: $0) } ?? withoutType
         } else {
             about = .noJob
         }
@@ -48,9 +49,9 @@ struct LiveEvent: Sendable {
         }
     }
 
-    /// Whether a topic is one of the engine's.
-    static func isAboutJobs(_ topic: TopicPattern.Words) -> Bool {
-        ["job", "subject"].contains { topic.first?.elementsEqual($0.utf8) == true }
+    /// Whether a topic is one that only the fleet publishes.
+    static func isOfFleet(_ topic: TopicPattern.Words) -> Bool {
+        ["job", "subject", "session"].contains { topic.first?.elementsEqual($0.utf8) == true }
     }
 
     /// About how much memory it needs.

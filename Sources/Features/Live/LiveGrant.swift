@@ -48,7 +48,7 @@ extension Caller {
     func checkPublishing(to topic: String) throws(Problem) {
         let pattern = try TopicPattern(topic)
         try require(Grant("publish", topic))
-        guard !pattern.hasWildcard, topic != LiveEvent.markerTopic, !LiveEvent.isAboutJobs(pattern.words) else {
+        guard !pattern.hasWildcard, topic != LiveEvent.markerTopic, !LiveEvent.isOfFleet(pattern.words) else {
             throw .badRequest(
                 "you cannot publish to '\(topic)'; use a topic of your own without '*' and '#', such as lesson.7.chat")
         }

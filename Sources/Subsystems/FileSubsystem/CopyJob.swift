@@ -55,7 +55,9 @@ extension CopyParameters {
         let (from, to) = (try RootedPath(from), try RootedPath(to))
         let source = try await files.threads.run { try SourceFile(from, files) }
         let write = IdempotentWrite(
-            path: to, when: when ?? .any, mode: try FileParameters.mode(mode), parents: parents ?? false,
+            path: to, when: when ?? .any,
+            access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source.permissions),
+            parents: parents ?? false,
             // Includes the state of the source, so a repeat copies the file again if it has changed since.
             mark: FileMark(
                 key: context.key,
@@ -75,11 +77,13 @@ extension CopyParameters {
 final class SourceFile: Sendable {
     let file: RegularFile
     let status: FileStatus
+    let permissions: FilePermissions
 
     /// - Throws: if it is not a regular file, or is larger than a job can copy.
     init(_ path: RootedPath, _ files: FileAccess) throws {
         file = try files.roots.file(path)
         status = try file.status()
+        permissions = try file.permissions()
         if status.bytes > files.settings.fileBytesMax {
             throw FileError(
                 .tooLarge, "\(path)",

@@ -84,7 +84,9 @@ enum FileParameters {
         description: "whether the target must not exist (absent), must exist (present), or either (any, the default)",
         values: AtomicFile.Placement.allCases.map(\.rawValue))
     static let modeSchema = JSONSchema.string(
-        description: "permissions in octal, such as 0644; those of the replaced file, or 0640, when absent")
+        description:
+            "permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than a copy's source"
+    )
 
     /// Checks a member that must be a path.
     @discardableResult

@@ -5,8 +5,7 @@ import RootedFiles
 struct IdempotentWrite: Sendable {
     let path: RootedPath
     let when: AtomicFile.Placement
-    /// Permissions; when nil, those of the replaced file.
-    let mode: UInt32?
+    let access: AtomicFile.Access
     /// Whether to create missing directories.
     let parents: Bool
     /// Identifies this write of this job.
@@ -50,6 +49,6 @@ struct IdempotentWrite: Sendable {
         }
         return StepState(
             try AtomicFile.open(
-                name, in: directory, writer: FileWriter(key: context.key, token: context.token), mode: mode))
+                name, in: directory, writer: FileWriter(key: context.key, token: context.token), access: access))
     }
 }

@@ -87,7 +87,7 @@ extension MoveParameters {
             return output(source.status.bytes)
         case .ready(let source, isOnOtherFileSystem: true):
             let write = IdempotentWrite(
-                path: to, when: when ?? .any, mode: source.status.mode & 0o777, parents: parents ?? false, mark: mark,
+                path: to, when: when ?? .any, access: .moved(source.permissions), parents: parents ?? false, mark: mark,
                 context: context)
             _ = try await write.run(files) { try source.copyStep(to: &$0, context) }
             try await context.confirmClaim()
@@ -142,6 +142,7 @@ extension MoveParameters {
         guard try directory.status(name)?.inode == source.status.inode else {
             throw FileError(.busy, "\(from)", "was replaced during the move")
         }
+        try source.file.setPermissions(try source.file.permissions().narrowed(to: try target.permissions(newName)))
         try directory.rename(name, to: target, newName, replacing: when != .absent)
         if files.settings.syncs {
             try target.sync()

@@ -64,7 +64,8 @@ extension WriteParameters {
         let bytes = try FileContent.bytes(content, contentBase64)
         let sha256 = Digest.sha256(bytes)
         let write = IdempotentWrite(
-            path: path, when: when ?? .any, mode: try FileParameters.mode(mode), parents: parents ?? false,
+            path: path, when: when ?? .any, access: try FileParameters.mode(mode).map { .mode($0) } ?? .usual,
+            parents: parents ?? false,
             mark: FileMark(key: context.key, effect: "write \(path) \(sha256)"), context: context)
         let isPlaced = try await files.exclusively(exclusive, path, context) {
             try await write.run(files) { file in

@@ -24,20 +24,18 @@ struct ExitPolicy {
     /// The failure of a program that ended; nil if it succeeded.
     func failure(_ end: ProcessEnd) -> JobFailure? {
         let output = Self.excerpt(end)
+        /// A job can ask for a lower limit than the worker's, so the message names both.
+        func exceeded(_ limit: String, _ name: String, in member: String = "limits.") -> String {
+            "the program exceeded its \(limit) (the setting process.\(name), or the job's '\(member)\(name)')\(output)"
+        }
         switch (end.cause, end.status) {
-        case (.timeout, _):
-            return interrupted(.transient, "timeout", "the program exceeded its time limit and was stopped\(output)")
-        case (.memory, _):
-            return interrupted(.permanent, "memory", "the program exceeded its memory limit and was killed\(output)")
-        case (.processes, _):
-            return interrupted(
-                .permanent, "processes", "the program exceeded its limit on processes and was killed\(output)")
+        case (.timeout, _): return interrupted(.transient, "timeout", exceeded("time limit", "timeout_ms", in: ""))
+        case (.memory, _): return interrupted(.permanent, "memory", exceeded("memory limit", "memory_bytes"))
+        case (.processes, _): return interrupted(.permanent, "processes", exceeded("limit on processes", "processes"))
         case (_, .signalled(SIGXCPU)):
-            return interrupted(
-                .permanent, "cpu", "the program exceeded its limit on processor time and was stopped\(output)")
+            return interrupted(.permanent, "cpu", exceeded("limit on processor time", "cpu_seconds"))
         case (_, .signalled(SIGXFSZ)):
-            return interrupted(
-                .permanent, "file-size", "the program exceeded its limit on file size and was stopped\(output)")
+            return interrupted(.permanent, "file-size", exceeded("limit on file size", "file_bytes"))
         case (_, .signalled(SIGKILL)):
             return interrupted(
                 .transient, "killed",
@@ -47,6 +45,10 @@ struct ExitPolicy {
                 .permanent, "signal-\(signal)", "the program was terminated by signal \(signal)\(output)")
         case (_, .exited(let status)):
             if expectedExit.contains(status) { return nil }
+            // Java stops itself, because its heap is a part of the memory limit.
+            if !retryExit.contains(status), end.error.bytes.contains("OutOfMemoryError: Java heap space".utf8) {
+                return interrupted(.permanent, "memory", exceeded("memory limit", "memory_bytes"))
+            }
             return JobFailure(
                 retryExit.contains(status) ? .transient : .permanent, code: "process.exit-\(status)",
                 message: "the program exited with status \(status)\(output)")

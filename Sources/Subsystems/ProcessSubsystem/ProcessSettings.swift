@@ -16,7 +16,6 @@ package struct ProcessSettings: SettingGroup {
     package var outputBytesMax = 64 << 10
     package var memoryBytesMax = 1 << 30
     package var processesMax = 64
-    package var addressSpaceBytesMax = 4 << 30
     package var cpuSecondsMax = 3_600
     package var fileBytesMax = 1 << 30
     package var openFilesMax = 256
@@ -47,11 +46,8 @@ package struct ProcessSettings: SettingGroup {
             "How many bytes of stdout, and of stderr, to keep."),
         .number(
             "process.memory_bytes", \.memoryBytesMax, 1_048_576...1_099_511_627_776,
-            "Maximum resident memory of all processes of a job."),
+            "Maximum memory that all processes of a job use. Addresses that are only reserved do not count."),
         .number("process.processes", \.processesMax, 1...10_000, "Maximum number of processes of a job."),
-        .number(
-            "process.address_bytes", \.addressSpaceBytesMax, 1_048_576...17_592_186_044_416,
-            "Maximum address space of each process."),
         .number("process.cpu_seconds", \.cpuSecondsMax, 1...864_000, "Maximum processor time of each process."),
         .number(
             "process.file_bytes", \.fileBytesMax, 1...1_099_511_627_776, "The largest file that a process can write."),
@@ -67,7 +63,7 @@ package struct ProcessSettings: SettingGroup {
     func limits(_ wanted: RunParameters.Limits?) -> ProcessLimits {
         func least(_ wanted: Int?, _ most: Int) -> Int { min(wanted ?? most, most) }
         return ProcessLimits(
-            addressSpaceBytes: addressSpaceBytesMax, cpuSeconds: least(wanted?.cpuSeconds, cpuSecondsMax),
+            cpuSeconds: least(wanted?.cpuSeconds, cpuSecondsMax),
             fileBytes: least(wanted?.fileBytes, fileBytesMax), openFiles: least(wanted?.openFiles, openFilesMax),
             userProcesses: userProcessesMax, treeMemoryBytes: least(wanted?.memoryBytes, memoryBytesMax),
             treeProcesses: least(wanted?.processes, processesMax))

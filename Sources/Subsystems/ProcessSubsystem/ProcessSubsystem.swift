@@ -101,13 +101,12 @@ package struct ProcessSubsystem: Subsystem {
             let end: ProcessEnd
             do {
                 command.account = try accounts.next(sharesFiles: true)
-                end = try await runner.run(command)
+                end = try await metrics.run(command, on: runner)
             } catch let error as ProcessError {
                 throw exitPolicy.failure(error)
             } catch let error as FileError {
                 throw exitPolicy.failure(error)
             }
-            metrics.ended(end)
             if end.cause == .cancelled { throw CancellationError() }
             if let failure = exitPolicy.failure(end) { throw failure }
             do {
@@ -153,6 +152,9 @@ package struct ProcessSubsystem: Subsystem {
             "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "GAIA_JOB_KEY": context.key,
             "GAIA_JOB_ATTEMPT": "\(context.attempt)", "GAIA_JOB_TOKEN": "\(context.token)",
         ]
+        let limits = settings.limits(parameters.limits)
+        // Java lets garbage fill a quarter of the machine before it collects it. It needs the rest of the limit for itself.
+        environment["JAVA_TOOL_OPTIONS"] = limits.treeMemoryBytes.map { "-Xmx\($0 / 1_024 * 7 / 10)k" }
         for (name, value) in parameters.environment ?? [:] {
             guard settings.variables.contains(name) else {
                 throw JobFailure(
@@ -173,7 +175,7 @@ package struct ProcessSubsystem: Subsystem {
             grace: min(
                 .milliseconds(parameters.graceMilliseconds ?? RunParameters.graceMillisecondsDefault),
                 settings.graceMax),
-            limits: settings.limits(parameters.limits), niceness: settings.niceness,
+            limits: limits, niceness: settings.niceness,
             memoryPressureScore: 500)
     }
 

@@ -6,22 +6,12 @@ import Testing
 /// Limits of single processes and of process trees.
 @Suite("Process limits", .timeLimit(.minutes(30)))
 struct LimitTests {
-    @Test("Address space: an allocation above the limit fails, and the program goes on")
-    func addressSpace() async throws {
-        try await ProcessRunner.with { runner in
-            var command = try Tricks.command("hoard", Tricks.mark(), 200)
-            command.limits.addressSpaceBytes = 100 << 20
-            let end = try await runner.run(command)
-            #expect(end.status == .exited(3) && end.text == "no memory\n")
-        }
-    }
-
-    @Test("Memory: a program that uses too much is killed", arguments: ["hoard", "hoard-together"])
+    @Test("Memory: a program that uses too much is killed", arguments: ["hoard", "hoard-together", "hoard-in-thread"])
     func memory(_ trick: String) async throws {
         try await ProcessRunner.with { runner in
             let mark = Tricks.mark()
             // Four processes with 60 MiB each exceed the limit together, though none does alone.
-            var command = try Tricks.command(trick, mark, trick == "hoard" ? 200 : 60)
+            var command = try Tricks.command(trick, mark, trick == "hoard-together" ? 60 : 200)
             command.limits.treeMemoryBytes = 150 << 20
             let end = try await runner.run(command)
             #expect(end.cause == .memory && end.status == .signalled(SIGKILL))
@@ -84,10 +74,10 @@ struct LimitTests {
         setrlimit(__rlimit_resource_t(RLIMIT_CORE.rawValue), &core)
         try await ProcessRunner.with { runner in
             var command = try Tricks.command(
-                "/bin/sh", ["-c", "ulimit -c; ulimit -Ht; ulimit -n; ulimit -f; ulimit -v; ulimit -p"])
+                "/bin/sh", ["-c", "ulimit -c; ulimit -Ht; ulimit -n; ulimit -f; ulimit -p"])
             command.limits = ProcessLimits(
-                addressSpaceBytes: 1 << 30, cpuSeconds: 7, fileBytes: 1 << 20, openFiles: 33, userProcesses: 4_000)
-            #expect(try await runner.run(command).text == "0\n8\n33\n2048\n1048576\n4000\n")
+                cpuSeconds: 7, fileBytes: 1 << 20, openFiles: 33, userProcesses: 4_000)
+            #expect(try await runner.run(command).text == "0\n8\n33\n2048\n4000\n")
         }
     }
 

@@ -154,6 +154,30 @@ struct DownloadTests {
         }
     }
 
+    @Test("A download keeps the owner and the mode of the file that it replaces, and its parts are private")
+    func permissions() async throws {
+        let (url, _) = try await FileServer.shared.value.url(1_000)
+        try await NetworkFixture.with { fixture in
+            func permissions(_ name: String) throws -> [Int?] {
+                let all = try FileManager.default.attributesOfItem(atPath: "\(fixture.directory)/\(name)")
+                return [.posixPermissions, .ownerAccountID, .groupOwnerAccountID].map {
+                    all[$0].flatMap { Int("\($0)") }
+                }
+            }
+            let path = "\(fixture.directory)/a"
+            try #require(FileManager.default.createFile(atPath: path, contents: nil) && chmod(path, 0o600) == 0)
+            if geteuid() == 0 { try #require(chown(path, 7, 8) == 0) }
+            let before = try permissions("a")
+            #expect(try await fixture.download(DownloadParameters(url: url, path: "data:a")).bytes == 1_000)
+            #expect(try permissions("a") == before)
+            #expect(try permissions(".gaia-downloads")[0] == 0o700)
+            #expect(
+                try FileManager.default.subpathsOfDirectory(atPath: fixture.directory).sorted() == [
+                    ".gaia-downloads", "a",
+                ])
+        }
+    }
+
     @Test("A repeat of the job that downloaded the file succeeds; another job fails")
     func repeated() async throws {
         let (url, id) = try await FileServer.shared.value.url(1_000)

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetObservability
 import Foundation
 import ProcessRunner
 import ProcessSubsystem
@@ -16,6 +17,7 @@ private struct ProcessFixture: ~Copyable {
     private let threads = FileThreads(named: "test", count: 1)
     private let roots: FileRoots
     let log = Log()
+    let metrics = MetricsRegistry()
 
     final class Log: Sendable {
         let value = Mutex(AttemptLog())
@@ -46,7 +48,7 @@ private struct ProcessFixture: ~Copyable {
         var settings = ProcessSettings()
         settings.executables = Self.executables
         change(&settings)
-        let subsystem = try ProcessSubsystem(settings, roots: roots, threads: threads)
+        let subsystem = try ProcessSubsystem(settings, roots: roots, threads: threads, metrics: metrics)
         let context = JobContext(
             type: RunParameters.type, key: "order-17", attempt: 2, token: 9, subject: nil, traceparent: nil,
             withLog: { [log] change in log.value.withLock { change(&$0) } })
@@ -151,7 +153,7 @@ struct RunJobTests {
             #expect(
                 lines == [
                     "PATH=/usr/bin:/bin", "LANG=C.UTF-8", "GAIA_JOB_KEY=order-17", "GAIA_JOB_ATTEMPT=2",
-                    "GAIA_JOB_TOKEN=9", "COLOUR=blue",
+                    "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k", "COLOUR=blue",
                 ])
             let refused = try await fixture.failure(
                 #"{"executable":"/usr/bin/env","environment":{"LD_PRELOAD":"/tmp/x.so"}}"#)
@@ -308,6 +310,48 @@ struct RunJobTests {
             let many = try await fixture.failure(
                 shell("for i in 1 2 3 4 5 6 7 8; do sleep 100 & done; wait", #","limits":{"processes":4}"#))
             #expect(many.code == "process.processes")
+        }
+    }
+
+    @Test("With the defaults, programs can reserve far more addresses than they may use")
+    func runtimes() async throws {
+        // Each WebAssembly memory reserves 10 GB, also the one behind fetch. Java and Go reserve their heaps like this mapping.
+        let programs = [
+            ["/usr/bin/node", "-e", "new WebAssembly.Memory({initial: 1}); console.log('ok')"],
+            ["/usr/bin/python3", "-c", "import mmap; mmap.mmap(-1, 64 << 30, mmap.MAP_PRIVATE, 0); print('ok')"],
+        ]
+        try await ProcessFixture.use { fixture in
+            for words in programs {
+                let job =
+                    #"{"executable":"\#(words[0])","arguments":["\#(words[1])","\#(words[2])"],"timeout_ms":600000}"#
+                let output = try await fixture.run(job) { $0.executables = [words[0]] }
+                #expect(output.stdout.text == "ok\n")
+            }
+        }
+    }
+
+    @Test("The memory of a program's children is limited and measured, and the error names the setting")
+    func memory() async throws {
+        try await ProcessFixture.use { fixture in
+            @Sendable func metric(_ name: String, _ registry: MetricsRegistry) -> Double? {
+                let line = registry.exposition().split(separator: "\n").first { $0.hasPrefix("gaia_process_\(name) ") }
+                return line?.split(separator: " ").last.flatMap { Double($0) }
+            }
+            let registry = fixture.metrics
+            // tail keeps the only line of its input in memory.
+            let failure = try await fixture.failure(shell("tail /dev/zero; true")) { $0.memoryBytesMax = 50 << 20 }
+            #expect(failure.code == "process.memory" && failure.message.contains("process.memory_bytes"))
+            #expect(metric("peak_memory_bytes_sum", registry) ?? 0 > 40e6)
+
+            // The program ends when the test has seen its memory.
+            let seen = "\(fixture.directory)/work/seen"
+            let watcher = Task {
+                try await eventually("the memory of the program") { metric("memory_bytes", registry) ?? 0 > 0 }
+                try Data().write(to: URL(filePath: seen))
+            }
+            _ = try await fixture.run(shell("until [ -e \(seen) ]; do sleep 0.05; done", #","timeout_ms":600000"#))
+            try await watcher.value
+            #expect(metric("memory_bytes", registry) == 0)
         }
     }
 

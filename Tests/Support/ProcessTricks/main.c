@@ -17,6 +17,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/ptrace.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -155,6 +156,18 @@ static void hoard(long mebibytes, int share) {
     stay();
 }
 
+static void *hoard_for_thread(void *mebibytes) {
+    hoard((long)mebibytes, 0);
+    return NULL;
+}
+
+/// When the main thread has ended, /proc/PID/status shows no memory.
+static void hoard_in_thread(long mebibytes) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, hoard_for_thread, (void *)mebibytes);
+    syscall(SYS_exit, 0);
+}
+
 static volatile unsigned long spun;
 
 static void spin(void) {
@@ -192,6 +205,7 @@ int main(int argument_count, char **arguments) {
     else if (strcmp(trick, "zombies") == 0) zombies(number);
     else if (strcmp(trick, "hoard") == 0) hoard(number, 0);
     else if (strcmp(trick, "hoard-together") == 0) hoard(number, 3);
+    else if (strcmp(trick, "hoard-in-thread") == 0) hoard_in_thread(number);
     else if (strcmp(trick, "spin") == 0) spin();
     else if (strcmp(trick, "fill") == 0) fill(arguments[2], number);
     else if (strcmp(trick, "open") == 0) open_many();

@@ -36,9 +36,14 @@ ssize_t gaia_copy_range(int input, int64_t input_offset, int output, int64_t out
 /// fallocate(2) from the beginning of a file. EOPNOTSUPP if the file system does not support it.
 int gaia_allocate(int descriptor, int64_t bytes, bool growing);
 
-/// fsetxattr(2) and fgetxattr(2): extended attributes.
+/// fsetxattr(2), fgetxattr(2) and fremovexattr(2): extended attributes.
 int gaia_set_attribute(int descriptor, const char *_Nonnull name, const void *_Nonnull value, size_t count);
 ssize_t gaia_get_attribute(int descriptor, const char *_Nonnull name, void *_Nonnull value, size_t capacity);
+int gaia_remove_attribute(int descriptor, const char *_Nonnull name);
+
+/// Reads an attribute of a directory's entry without opening it. A symbolic link is not followed.
+ssize_t gaia_get_attribute_at(
+    int directory, const char *_Nonnull entry, const char *_Nonnull name, void *_Nonnull value, size_t capacity);
 
 /// Reads the names in a directory, one at a time, without "." and "..".
 struct gaia_directory_stream;

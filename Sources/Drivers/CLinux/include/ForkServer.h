@@ -58,7 +58,7 @@ enum gaia_job_descriptor {
 /// The settings of a job. In the file, the arguments and then the environment follow, each string with a closing NUL.
 struct gaia_job_request {
     struct gaia_spawn_limits limits;  // of each process
-    uint64_t tree_memory_bytes;       // resident memory of all processes; shared pages count for each. 0: no limit
+    uint64_t tree_memory_bytes;       // memory in use by all processes; shared pages count for each. 0: no limit
     uint64_t tree_processes;          // most processes at once, including zombies. 0: no limit
     uint64_t deadline_milliseconds;   // the supervisor then kills the tree by itself, in case the worker hangs
     uint32_t watch_milliseconds;      // longest interval between checks of memory and processes
@@ -86,8 +86,10 @@ enum gaia_job_limit {
     GAIA_JOB_LIMIT_DEADLINE,
 };
 
-/// What the supervisor reports on the control socket, once: the program could not be started, or all processes have ended.
+/// What the supervisor reports on the control socket. Its last report says that the program could not be started, or that all
+/// processes have ended.
 struct gaia_job_report {
+    uint64_t memory_bytes;       // if not 0, the job still runs and uses this much memory; the report says nothing else
     int32_t step;                // the enum gaia_spawn_step that failed; GAIA_SPAWN_STEP_NONE if it started
     int32_t error;               // errno of that step
     int32_t status;              // the program's wait status, as in wait(2)

@@ -15,8 +15,9 @@ extern "C" {
 
 /// Limits of one process. Zero keeps the parent's limit, and no limit is ever raised above the parent's. If any is given, core
 /// dumps are off too, because a core file could contain secrets of the job.
+///
+/// Memory has no such limit. RLIMIT_AS and RLIMIT_DATA count addresses, and Node, Java and Go reserve far more than they use.
 struct gaia_spawn_limits {
-    uint64_t address_space_bytes;  // RLIMIT_AS: malloc and mmap fail above it
     uint64_t cpu_seconds;          // RLIMIT_CPU: SIGXCPU, and SIGKILL a second later
     uint64_t file_bytes;           // RLIMIT_FSIZE: SIGXFSZ
     uint64_t open_files;           // RLIMIT_NOFILE: EMFILE

@@ -157,7 +157,7 @@ select count(*) as done from done;
 -- name: outboxRead
 -- The oldest events that are not published yet.
 -- $1 term, $2 at most
-select id, at, topic, type, subject, data::text
+select id, at, topic, type, subject, data::text, is_mandatory
 from gaia.outbox
 where exists (select from gaia.leader where term = $1)
 order by id

@@ -686,7 +686,9 @@ create table gaia.outbox (
     -- The type of the CloudEvent, without "gaia.".
     type text not null check (octet_length(type) <= 250),
     subject text not null,
-    data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768)
+    data jsonb not null check (jsonb_typeof(data) = 'object' and octet_length(data::text) <= 32768),
+    -- Whether the event waits here until a queue is bound to its topic.
+    is_mandatory boolean not null default true
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
 -- History: see counting.sql.

@@ -28,6 +28,65 @@ end $$;
 create or replace trigger session_gone after update of state on gaia.worker
 for each row when (new.state = 'gone' and new.mode = 'remote') execute function gaia.delete_preferences();
 
+-- Events about sessions. They are written with the change that they report, so a repeated request adds none. Nothing can be erased from
+-- their stream, so they have no text that a person or a model wrote.
+create or replace function gaia.publish_session_event(event text, session gaia.worker, details jsonb default '{}') returns void
+language plpgsql as $$
+begin
+    -- Not mandatory: without the feature 'live', a fleet can have no queue for them.
+    insert into gaia.outbox (topic, type, is_mandatory, subject, data)
+    values (event, event, false, coalesce(details ->> 'key', session.name),
+        jsonb_strip_nulls(jsonb_build_object('session', session.name, 'session_id', session.id) || details));
+end $$;
+
+-- Each epoch of a session begins with one event, and ends with one.
+create or replace function gaia.announce_session() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    was_session constant boolean := coalesce(old.state <> 'gone' and 'session' = any (old.subsystems), false);
+    is_session constant boolean := new.state <> 'gone' and 'session' = any (new.subsystems);
+begin
+    if was_session and is_session and new.epoch = old.epoch then
+        return null;
+    end if;
+    -- A session has left if it has ended its lease itself (`SQL.releaseWorker`), or now serves only other subsystems.
+    if was_session and (new.lease_until = new.gone_at or new.epoch = old.epoch) then
+        perform gaia.publish_session_event('session.left', old);
+    elsif was_session then
+        perform gaia.publish_session_event('session.lost', old);
+    end if;
+    if is_session then
+        perform gaia.publish_session_event('session.registered', new);
+    end if;
+    return null;
+end $$;
+create or replace trigger session_announced after insert or update of state, epoch, subsystems on gaia.worker
+for each row when (new.mode = 'remote') execute function gaia.announce_session();
+
+-- Each claim of a task begins with one event, and ends with one, whoever ends it.
+create or replace function gaia.announce_task() returns trigger
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+    -- The lesson of a person's task could name that person.
+    task constant jsonb := jsonb_build_object(
+        'type', new.type, 'key', new.key, 'lesson', (select lesson from gaia.task where key = new.key and new.subject is null));
+begin
+    if old.state = 'running' then
+        perform gaia.publish_session_event('session.task-ended', w, task || jsonb_build_object(
+            'attempt', old.attempt, 'state', case when new.state = 'running' then 'queued' else new.state end))
+        from gaia.worker w where w.id = old.worker;
+    end if;
+    if new.state = 'running' then
+        perform gaia.publish_session_event('session.task-taken', w, task || jsonb_build_object('attempt', new.attempt))
+        from gaia.worker w where w.id = new.worker;
+    end if;
+    return null;
+end $$;
+create or replace trigger job_task_announced after update of state on gaia.job
+for each row when (
+    new.subsystem = 'session' and 'running' in (old.state, new.state) and (new.state <> old.state or new.token <> old.token))
+execute function gaia.announce_task();
+
 -- The different texts of a JSON list, sorted.
 create or replace function gaia.texts_of(list jsonb) returns text[]
 language plpgsql immutable as $$
@@ -320,5 +379,5 @@ cross join lateral (
 
 revoke execute on function
     gaia.store_session, gaia.delete_preferences, gaia.refuse_task, gaia.follow_task, gaia.delete_task, gaia.own_note,
-    gaia.check_task, gaia.store_question
+    gaia.check_task, gaia.store_question, gaia.publish_session_event, gaia.announce_session, gaia.announce_task
 from public;

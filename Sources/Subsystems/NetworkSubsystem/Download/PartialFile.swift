@@ -28,7 +28,7 @@ final class PartialFile: Sendable {
     private let target: RootedPath
     private let url: String
     private let stem: String
-    private let token: Int64
+    private let writer: FileWriter
     private let roots: FileRoots
     private let threads: FileThreads
 
@@ -44,7 +44,7 @@ final class PartialFile: Sendable {
         stem = String(digest.prefix(32))
         self.target = target
         self.url = url
-        token = writer.token
+        self.writer = writer
         self.roots = roots
         self.threads = threads
         var parts = Parts(directory: directory)
@@ -69,10 +69,10 @@ final class PartialFile: Sendable {
         try await run { [self] parts in
             try Self.removeIfPresent(parts.name, in: parts.directory)
             parts.filesStarted += 1
-            parts.name = "\(stem)-\(token)-\(parts.filesStarted).part"
+            parts.name = "\(stem)-\(writer.token)-\(parts.filesStarted).part"
             // A file with this name can exist if an earlier attempt had the same token.
             try Self.removeIfPresent(parts.name, in: parts.directory)
-            parts.file = .some(try parts.directory.file(parts.name, .creating(mode: 0o640)))
+            parts.file = .some(try parts.directory.file(parts.name, .creating(mode: 0o600)))
             parts.state = PartialState(offset: 0, validator: validator, total: total)
             // Reserve disk space for the whole file, so that a full disk is detected now. The file's size does not change.
             if let total, total > 0 { try parts.file?.allocate(total, growing: false) }
@@ -115,11 +115,10 @@ final class PartialFile: Sendable {
             }
             try parts.file?.setMark(mark)
             let directory = try roots.parent(of: target, for: .writing, creating: true)
-            if let there = try directory.status(name), there.kind == .directory {
-                throw FileError(.isDirectory, "\(target)", "is a directory")
-            }
-            try parts.directory.rename(parts.name, to: directory, name, replacing: replacing)
-            try directory.sync()
+            let placement: AtomicFile.Placement = replacing ? .any : .absent
+            try AtomicFile.checkTarget(name, in: directory, placement)
+            try AtomicFile.open(name, in: directory, writer: writer).commit(
+                placement, with: parts.name, in: parts.directory)
             parts.name = ""
             try Self.remove(&parts, recordName: "\(stem).json")
         }
@@ -151,7 +150,10 @@ final class PartialFile: Sendable {
     ) throws(FileError) {
         guard let record = try readRecord(recordName, in: parts.directory), record.part.hasPrefix(stem) else { return }
         var file: RegularFile
-        do { file = try parts.directory.file(record.part, .writing) } catch  where error.reason == .notFound { return }
+        // An attempt that died in its commit can have left the file with the permissions of a read-only target.
+        do { file = try parts.directory.file(record.part, .writing) } catch
+            where [.notFound, .denied].contains(error.reason)
+        { return }
         let bytes = try file.status().bytes
         // If an earlier attempt is still running, it holds the lock, and this attempt starts its own file.
         guard ExactText(record.url) == ExactText(url), record.total.map({ bytes <= $0 }) ?? true, try file.tryLock()
@@ -188,9 +190,9 @@ final class PartialFile: Sendable {
         }
         let record = Record(url: url, validator: validator, total: parts.state.total, part: parts.name)
         let bytes = Array(try JSONEncoder().encode(record))
-        let temporary = "\(stem)-\(token).tmp"
+        let temporary = "\(stem)-\(writer.token).tmp"
         try Self.removeIfPresent(temporary, in: parts.directory)
-        let file = try parts.directory.file(temporary, .creating(mode: 0o640))
+        let file = try parts.directory.file(temporary, .creating(mode: 0o600))
         try bytes.withUnsafeBytes { try file.write($0, at: 0) }
         try parts.directory.rename(temporary, to: parts.directory, recordName, replacing: true)
     }

@@ -58,7 +58,7 @@ struct PartialFiles: Sendable {
 
     private func directory(of target: RootedPath) throws(FileError) -> RootedDirectory {
         let root = try roots.directory(try RootedPath("\(target.root):"), for: .writing)
-        try root.makeDirectory(Self.directoryName)
+        try root.makeDirectory(Self.directoryName, mode: 0o700)
         return try root.directory(Self.directoryName)
     }
 

@@ -247,6 +247,9 @@ def requests():
     gateway = start(body_bytes=100000)
     post = "POST /site/bad HTTP/1.1\r\nHost: a\r\n"
 
+    # No gaia web runs here.
+    health = {"status": "warn", "parts": {"configuration": {"status": "pass"}, "web": {"status": "warn"}}}
+    eventually(lambda: call("/health", None).json == health)
     same([call(path).status for path in ("/chat", "/chat/x", "/chatter", "/", "/none")], [200, 200, 404, 404, 503])
     same([call(headers={"Host": host}).json["name"] for host in ("Example.ORG:80", "example.org.", "x")], ["b", "b", "a"])
     same([call(path, None).json["path"] for path in ("/site", "/site/x%20y?z=//")], ["/", "/x%20y?z=//"])
@@ -633,6 +636,7 @@ def restarts():
     same((held.result().status, gateway.wait(TIMEOUT), is_free(PORT)), (200, 0, True))
     gateway = start(database="postgres://nobody@127.0.0.1:1/none")
     same(call(key="gaia_new").status, 200)
+    same(call("/health", None).json["parts"]["configuration"], {"status": "warn"})
     stop(gateway)
 
 
@@ -654,6 +658,7 @@ def start_fleet(**settings):
     fleet = start(until="Try:", command=["up"], listen=None, stats_listen=None, **settings)
     PORT = int(re.search(r"GATEWAY='https?://127.0.0.1:(\d+)", fleet.log())[1])
     eventually(lambda: "gaia-gateway" in call("/api/status").text)
+    eventually(lambda: call("/health", None).json["status"] == "pass")
     return fleet
 
 

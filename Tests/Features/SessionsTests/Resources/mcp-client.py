@@ -1,5 +1,5 @@
 """The scenarios of MCPTests.swift. Usage: mcp-client.py GAIA SCENARIO"""
-import asyncio, contextlib, json, os, re, signal, socket, sys, tempfile, uuid
+import asyncio, contextlib, itertools, json, os, re, signal, socket, sys, tempfile, urllib.request, uuid
 from asyncio.subprocess import PIPE, STDOUT
 from pathlib import Path
 
@@ -200,6 +200,15 @@ async def logged(job):
     return [line["text"] for line in json.loads(await gaia("job", "logs", job, "--json"))]
 
 
+async def followed(count):
+    """The first events that a page with the grant for sessions gets."""
+    token = (await gaia("token", "add", "page", "--grant", "topic:session.*")).split("gaia_")[1].split()[0]
+    request = urllib.request.Request(ENVIRONMENT["GAIA_URL"] + "/v1/events?topic=session.*&after=-1", None, {"Authorization": f"Bearer gaia_{token}"})
+    with urllib.request.urlopen(request) as stream:
+        messages = (json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
+        return list(itertools.islice((message for message in messages if message["type"] == "event"), count))
+
+
 async def restarts():
     await enqueue("one")
     async with session() as a:
@@ -218,6 +227,11 @@ async def restarts():
         os.kill(b.pid, signal.SIGTERM)
         await c.take()
         await c("finish_task", "succeeded", id="session/one", outcome="succeeded", summary="done")
+    # The first session was killed and continued, which a page does not see.
+    topics = {}
+    for event in await followed(12):
+        topics.setdefault(event["data"]["data"]["session_id"], []).append(event["topic"].removeprefix("session."))
+    assert [sorted(each) for each in topics.values()] == [["left", "registered", "task-ended", "task-taken"]] * 3, topics
 
 
 async def leases():
