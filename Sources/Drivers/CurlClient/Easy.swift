@@ -105,19 +105,19 @@ final class Easy {
             // On a pooled connection, libcurl would send the request.
             try handle.set(CURLOPT_FRESH_CONNECT, 1)
             try handle.set(CURLOPT_CONNECTTIMEOUT_MS, Int(OutboundProxy.lookupTimeout / .milliseconds(1)))
-        case .proxy(let proxy): try setProxy(proxy, hop)
+        case .proxy(let proxy): try setProxy(proxy)
         }
     }
 
-    private func setProxy(_ proxy: OutboundProxy, _ hop: Hop) throws(CurlError) {
+    private func setProxy(_ proxy: OutboundProxy) throws(CurlError) {
         try handle.set(CURLOPT_PROXY, "http://\(proxy)")
         // Otherwise the variable no_proxy would make libcurl connect directly, without the guard.
         try handle.set(CURLOPT_NOPROXY, "")
         try handle.set(CURLOPT_SUPPRESS_CONNECT_HEADERS, 1)
+        // After an empty response, Tinyproxy passes the next request on its connection to the previous server. That server would get
+        // another job's request and the proxy's password.
+        if !isHTTPS { try handle.set(CURLOPT_FORBID_REUSE, 1) }
         guard let authorization = proxy.authorization else { return }
-        guard isHTTPS || hop.method.uppercased() != "TRACE" else {
-            throw CurlError(.badRequest, "TRACE is not allowed, because its response would show the proxy's password")
-        }
         proxyHeaderList = curl_slist_append(nil, authorization)
         guard proxyHeaderList != nil else { throw CurlError(.system, "out of memory for headers") }
         try handle.check(CURLOPT_PROXYHEADER, ccurl_easy_set_list(handle.raw, CURLOPT_PROXYHEADER, proxyHeaderList))

@@ -115,6 +115,7 @@ struct ProxyTests {
                 ("\(network.site.url)/page", "ok"),
                 // The browser does not trust the certificate, but it has received it through the tunnel.
                 ("https://127.0.0.1:\(network.tlsPort)/", subsystem == .browser ? "permanent tls" : "ok"),
+                // Tinyproxy keeps this connection open, and would pass a later request on it to the same server.
                 ("http://site.invalid/away", refused),
                 ("http://169.254.169.254/", refused),
                 ("http://localhost:\(network.proxyPort)/", refused),
@@ -127,7 +128,8 @@ struct ProxyTests {
                 "GAIA_PROXY_URL": "http://ada@localhost:\(network.proxyPort)",
                 "GAIA_PROXY_PASSWORD_FILE": "\(network.directory)/password",
             ]
-            #expect(try await network.fetch(cases.map(\.0), subsystem, variables) == cases.map(\.1))
+            let ends = try await network.fetch(cases.map(\.0), subsystem, variables)
+            for (end, (url, expected)) in zip(ends, cases) { #expect(end == expected, "\(url)") }
             let requests = network.site.requests
             #expect(requests.allSatisfy { $0.headers["via"] != nil && $0.headers["proxy-authorization"] == nil })
             try await eventually("the tunnel in the proxy's log") {
