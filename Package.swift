@@ -251,7 +251,7 @@ let package = Package(
         // Separate, so that a client builds without metrics and tracing.
         engine.library("FleetBrokerHealth", ["FleetObservability", "AMQPClient"]),
         engine.library(
-            "FleetStore", ["FleetModel", "FleetObservability", "PostgresClient", coreMetrics, log],
+            "FleetStore", ["FleetModel", "FleetObservability", "JSONText", "PostgresClient", coreMetrics, log],
             texts: ["Queries", "Schema"]),
         engine.library("FleetCoordination", ["FleetModel", "FleetStore", "PostgresClient", log]),
         engine.library(
@@ -309,26 +309,33 @@ let package = Package(
         subsystems.library(
             "BrowserPool", ["DevTools", "EgressProxy", "ProcessRunner", "AddressPolicy", "RootedFiles", metrics],
             isTestable: true),
+        subsystems.library("Outbound", ["FleetModel", "CurlClient"]),
         subsystems.library(
             "APISubsystem",
-            ["FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "RootedFiles", metrics, tracing],
+            [
+                "FleetModel", "FleetObservability", "CurlClient", "AddressPolicy", "Outbound", "RootedFiles", metrics,
+                tracing,
+            ],
             isTestable: true),
         subsystems.library(
             "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CFiles", metrics], isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
-            ["FleetModel", "NetworkClient", "CurlClient", "RootedFiles", "AddressPolicy", metrics], isTestable: true),
-        subsystems.library("ProcessSubsystem", ["FleetModel", "ProcessRunner", "RootedFiles", metrics]),
+            ["FleetModel", "NetworkClient", "CurlClient", "Outbound", "RootedFiles", "AddressPolicy", metrics],
+            isTestable: true),
+        subsystems.library("ProcessSubsystem", ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", metrics]),
         subsystems.library(
             "BrowserSubsystem",
             [
-                "FleetModel", "BrowserPool", "CurlClient", "DevTools", "EgressProxy", "ProcessRunner", "RootedFiles",
+                "FleetModel", "BrowserPool", "CurlClient", "DevTools", "EgressProxy", "Outbound", "ProcessRunner",
+                "RootedFiles",
                 metrics,
             ],
             texts: ["Page.js"], isTestable: true),
 
         subsystems.tests(
             "NetworkClientTests", ["NetworkClient", "FleetModel", "FleetStack", "TestSupport"], exclude: ["Resources"]),
+        subsystems.tests("OutboundTests", ["Outbound", "FleetModel"]),
         subsystems.tests("DevToolsTests", ["DevTools", "TestSupport"]),
         subsystems.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
         subsystems.tests(
@@ -437,7 +444,7 @@ let package = Package(
             [
                 "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "NetworkClient", "RootedFiles",
+                "NetworkClient", "Outbound", "RootedFiles",
             ]),
 
         api.tests(

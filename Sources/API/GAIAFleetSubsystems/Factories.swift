@@ -5,8 +5,10 @@ import FileSubsystem
 import FleetConfiguration
 import FleetModel
 import FleetWorker
+import FoundationEssentials
 import NetworkClient
 import NetworkSubsystem
+import Outbound
 import ProcessSubsystem
 import RootedFiles
 
@@ -18,7 +20,8 @@ extension SubsystemFactory {
                 var settings = try context.settings.settings(APISettings.self)
                 settings.addresses.proxy = try context.proxy()
                 return APISubsystem(
-                    settings, results: try context.results(bytesMax: settings.fileBytesMax), metrics: context.metrics)
+                    settings, results: try context.results(bytesMax: settings.fileBytesMax),
+                    secrets: try context.secrets(), metrics: context.metrics)
             },
             SubsystemFactory(
                 name: "browser", obstacle: { try $0.browserObstacle() },
@@ -27,10 +30,10 @@ extension SubsystemFactory {
                 var settings = try context.settings.settings(BrowserSettings.self)
                 settings.pool.addresses.proxy = try context.proxy()
                 let results = try context.results(bytesMax: settings.fileBytesMax)
-                let files = try context.files()
+                let (files, secrets) = (try context.files(), try context.secrets())
                 do throws(BrowserPoolError) {
                     return try BrowserSubsystem(
-                        settings, roots: files.roots, results: results, threads: files.threads,
+                        settings, roots: files.roots, results: results, threads: files.threads, secrets: secrets,
                         metrics: context.metrics)
                 } catch {
                     throw ConfigurationError("\(error)")
@@ -46,7 +49,8 @@ extension SubsystemFactory {
                 let files = try context.files()
                 do {
                     return try NetworkSubsystem(
-                        settings, roots: files.roots, threads: files.threads, metrics: context.metrics)
+                        settings, roots: files.roots, threads: files.threads, secrets: try context.secrets(),
+                        metrics: context.metrics)
                 } catch let error as NetworkError {
                     throw ConfigurationError("network.ca_file", "\(error)")
                 }
@@ -65,10 +69,11 @@ extension SubsystemFactory {
                     settings.isUserShared =
                         try settings.user == context.settings.settings(BrowserSettings.self).pool.user
                 }
-                let files = try context.files()
+                let (files, secrets) = (try context.files(), try context.secrets())
                 do throws(ProcessSettingsError) {
                     return try ProcessSubsystem(
-                        settings, roots: files.roots, threads: files.threads, metrics: context.metrics)
+                        settings, roots: files.roots, threads: files.threads, secrets: secrets, metrics: context.metrics
+                    )
                 } catch {
                     throw ConfigurationError("process.executables or process.user: \(error)")
                 }
@@ -101,6 +106,31 @@ extension SubsystemFactory.Context {
         } catch let error as FileError {
             throw ConfigurationError("file.roots", "\(error)")
         }
+    }
+
+    /// Only workers read the values, so other processes can share their settings.
+    fileprivate func secrets() throws -> Secrets {
+        do {
+            return try Secrets(runsJobs ? settings.workerSecrets : [], read: secret(from:))
+        } catch let error as InvalidSetting {
+            throw ConfigurationError("worker.secrets", "\(error)")
+        }
+    }
+
+    private func secret(from source: String) throws -> String {
+        let place = String(source.drop { $0 != ":" }.dropFirst())
+        if source.hasPrefix("env:") {
+            guard let value = settings.environment[place] else {
+                throw InvalidSetting("the environment variable \(place) is not set")
+            }
+            return String(value.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
+        }
+        func resolved(_ path: String) -> [String] { URL(filePath: path).resolvingSymlinksInPath().pathComponents }
+        for root in try settings.settings(FileSettings.self).roots
+        where resolved(place).starts(with: resolved(root.directory)) {
+            throw InvalidSetting("\(place) is under the root '\(root.name)', where jobs can read it; move it")
+        }
+        return try FleetConfiguration.secret("worker.secrets", in: place)
     }
 
     /// Stores results that are too large for a message. Nil if no root is writable; jobs with such results then fail.

@@ -1,6 +1,6 @@
 /// Checks the request line and the headers before libcurl gets them. libcurl sends them unchanged, so a line break in a value
 /// could inject another header or request.
-enum HeaderRules {
+package enum HeaderRules {
     /// Headers that define where a message ends. Only libcurl writes them, because conflicting ones would allow request
     /// smuggling.
     private static let framing = [
@@ -68,7 +68,7 @@ enum HeaderRules {
     }
 
     /// Whether to remove a header when a redirect leads to another origin.
-    static func staysWithOrigin(_ name: String) -> Bool { !isIn(harmless, name) }
+    package static func staysWithOrigin(_ name: String) -> Bool { !isIn(harmless, name) }
 
     static func describesBody(_ name: String) -> Bool { isIn(content, name) }
 

@@ -27,9 +27,13 @@ package struct FileReference: Codable, Sendable, Hashable {
 ///
 /// A sink that is released without ``finish(_:syncing:confirm:)`` leaves no file behind.
 package final class FileSink: Sendable {
+    /// Changes a piece. It can hold bytes back until the last call.
+    package typealias Filter = @Sendable ([UInt8], _ isLast: Bool) -> [UInt8]
+
     private struct Parts: ~Copyable {
         var file: AtomicFile
         var digest: Digest
+        var filter: Filter?
     }
 
     private let parts: Mutex<Parts?>
@@ -42,6 +46,12 @@ package final class FileSink: Sendable {
         parts = Mutex(Parts(file: file, digest: try Digest(.sha256)))
         self.threads = threads
         self.bytesMax = bytesMax
+    }
+
+    /// Passes all that is written from now on through a filter.
+    package func filtered(by filter: @escaping Filter) -> FileSink {
+        parts.withLock { $0?.filter = filter }
+        return self
     }
 
     /// Reserves disk space for a file of `bytes` bytes. So a full disk is noticed now, and not while writing.
@@ -60,10 +70,13 @@ package final class FileSink: Sendable {
     /// Appends bytes. Returns once the kernel has them.
     ///
     /// - Throws: ``FileError/Reason/tooLarge`` if the file would exceed the sink's limit; the file is then deleted.
-    package func write(_ bytes: [UInt8]) async throws {
+    package func write(_ bytes: [UInt8]) async throws { try await write(bytes, isLast: false) }
+
+    private func write(_ bytes: [UInt8], isLast: Bool) async throws {
         try await threads.run { [self] in
             try parts.withLock { parts in
                 guard var open = parts.take() else { throw ended }
+                let bytes = open.filter?(bytes, isLast) ?? bytes
                 guard open.file.bytes + Int64(bytes.count) <= bytesMax else {
                     throw FileError(.tooLarge, "\(path)", "would be larger than \(bytesMax) bytes")
                 }
@@ -84,6 +97,7 @@ package final class FileSink: Sendable {
     package func finish(
         _ placement: AtomicFile.Placement = .any, syncing: Bool = true, confirm: () async throws -> Void
     ) async throws -> FileReference {
+        if parts.withLock({ $0?.filter != nil }) { try await write([], isLast: true) }
         if syncing {
             try await threads.run { [self] in
                 try parts.withLock { parts in

@@ -28,6 +28,7 @@ public struct FleetConfiguration: SettingGroup {
     /// The setting `worker.subsystems`; empty if it is not set. A ``Worker`` runs all handlers that you pass to it, so use this to
     /// choose them.
     public var workerSubsystems: [String] = []
+    package var workerSecrets: [String] = []
     package var adminListen: String?
     package var adminToken: String?
     package var adminTokenFile: String?
@@ -113,7 +114,7 @@ public struct FleetConfiguration: SettingGroup {
     package func text(of key: String) -> String? { values.text(of: key) }
 
     /// The environment variables that the settings were read from.
-    var environment: [String: String] { source.environment }
+    package var environment: [String: String] { source.environment }
 
     /// The settings that every program has.
     static let ownGroups: [any SettingGroup.Type] = [
@@ -174,6 +175,11 @@ public struct FleetConfiguration: SettingGroup {
                 return name
             }
         },
+        .list(
+            "worker.secrets", \.workerSecrets,
+            example: #"["github=file:/run/secrets/github api.github.com /usr/bin/gh"]"#,
+            "Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs "
+                + "that can get it (docs/how-to/secrets.md)."),
         .text(
             "admin.listen", \.adminListen, example: "9464",
             "The address to listen on. A port alone accepts connections from this machine only. HOST:PORT requires a token."

@@ -201,8 +201,10 @@ struct SettingValues: Sendable {
         "GAIA_FAULT_POINT", "GAIA_IMAGE", "GAIA_OPTIMIZE_SIMULATION", "GAIA_SECRETS", "GAIA_SKIP_PACKAGES",
         "GAIA_TOKEN", "GAIA_URL",
     ]
-    /// Used by tests, and set for programs that jobs run.
-    private static let otherPrefixes = ["GAIA_TEST_", "GAIA_SIMULATION_", "GAIA_FUZZ_", "GAIA_JOB_", "GAIA_LOCK_"]
+    /// Used by tests and for the values of `worker.secrets`, and set for programs that jobs run.
+    private static let otherPrefixes = [
+        "GAIA_TEST_", "GAIA_SIMULATION_", "GAIA_FUZZ_", "GAIA_JOB_", "GAIA_LOCK_", "GAIA_SECRET_",
+    ]
 
     /// A warning about a variable that begins with `GAIA_` but is not a setting. Nil if the variable is known.
     private func warning(aboutVariable name: String, value: String) -> String? {

@@ -39,6 +39,9 @@ package struct SubsystemFactory: Sendable {
             (self.settings, self.metrics, self.database) = (settings, metrics, database)
         }
 
+        /// False for commands that only list job types.
+        package var runsJobs: Bool { database != nil }
+
         /// Connections for the handlers of one subsystem. They are not shared, so its slow statements cannot delay another subsystem.
         package func newPool() -> @Sendable () -> PostgresPool {
             guard let database else {

@@ -11,7 +11,7 @@ package struct JobRecord: Sendable {
     package let attemptsMax: Int
     package let token: Int64
     package let worker: String?
-    package let payload: String
+    package internal(set) var payload: String
     package let replyTo: String?
     package let correlationID: String?
     package let subject: String?
@@ -29,7 +29,7 @@ package struct JobRecord: Sendable {
     package let lacksPublishTime: Bool
     package let claimedAt: String?
     package let finishedAt: String?
-    package let output: String?
+    package internal(set) var output: String?
     /// JSON text: an array of errors, oldest first.
     package let errors: String
     /// JSON text: the progress that the handler last reported, and when.

@@ -4,15 +4,22 @@ import PostgresClient
 /// The result of a step or the payload of a signal, as much of it as was read.
 package struct StoredValue: Sendable {
     /// JSON text, or only its start.
-    package let text: String
+    package private(set) var text: String
     package let bytes: Int
+    package let isWhole: Bool
 
-    package var isWhole: Bool { text.utf8.count == bytes }
+    /// See ``CredentialHeaders``.
+    package var masked: StoredValue {
+        var value = self
+        value.text = CredentialHeaders.masking(text)
+        return value
+    }
 
     fileprivate init?(_ row: PostgresRow) throws {
         guard let text = try row.get("value", as: String?.self) else { return nil }
         self.text = text
         bytes = Int(try row.get("bytes", as: Int32.self))
+        isWhole = text.utf8.count == bytes
     }
 
     /// Adds the member `name`, or else `NAME_start` and `NAME_bytes`.
@@ -42,9 +49,9 @@ package struct StepRecord: Sendable {
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
 
-    package var withoutOutput: StepRecord {
+    package func changingOutput(_ change: (StoredValue) -> StoredValue?) -> StepRecord {
         var step = self
-        step.output = nil
+        step.output = output.flatMap(change)
         return step
     }
 
@@ -115,10 +122,10 @@ package struct StepSummary: Sendable {
     package var signals: [UnreadSignal] = []
     package var signalCount = 0
 
-    /// For callers who must not see what a job has computed or received.
-    package mutating func removeValues() {
-        steps = steps.map(\.withoutOutput)
-        for index in signals.indices { signals[index].payload = nil }
+    /// For callers who must not see all that a job has computed or received.
+    package mutating func changeValues(_ change: (StoredValue) -> StoredValue?) {
+        steps = steps.map { $0.changingOutput(change) }
+        for index in signals.indices { signals[index].payload = signals[index].payload.flatMap(change) }
     }
 }
 

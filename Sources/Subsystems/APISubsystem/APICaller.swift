@@ -2,6 +2,7 @@ import CurlClient
 import FleetModel
 import FleetObservability
 import FoundationEssentials
+import Outbound
 import RootedFiles
 import Tracing
 
@@ -21,6 +22,7 @@ struct APICaller: Sendable {
     let settings: APISettings
     /// Where large bodies go. Nil if the worker has no writable root.
     let results: ResultFiles?
+    let secrets: Secrets
     let metrics: APIMetrics
 
     /// A timeout counts as a failure of the host only if the call's limit was at least this long.
@@ -53,7 +55,7 @@ struct APICaller: Sendable {
     private struct Call {
         let inlineBytesMax: Int
         let fileTarget: ResponseBody.FileTarget?
-        let expects: @Sendable (Int) -> Bool
+        let parameters: RequestParameters
         let context: JobContext
         let onAdmitted: @Sendable () -> Void
     }
@@ -72,9 +74,7 @@ struct APICaller: Sendable {
     ) async throws -> RequestOutput {
         let call = Call(
             inlineBytesMax: inlineBytesMax, fileTarget: try fileTarget(parameters, key: key, context),
-            expects: { [expected = parameters.expectedStatus] status in
-                expected?.contains(status) ?? (200...299).contains(status)
-            }, context: context, onAdmitted: onAdmitted)
+            parameters: parameters, context: context, onAdmitted: onAdmitted)
         let request = try request(parameters, key: key, context)
         var trail: RedirectChain
         do throws(CurlError) { trail = try RedirectChain(request) } catch { throw JobFailure(error) }
@@ -182,7 +182,10 @@ struct APICaller: Sendable {
         let body = ResponseBody(
             trail: trail, hasBody: request.method != "HEAD", inlineBytesMax: call.inlineBytesMax,
             fileTarget: call.fileTarget,
-            expects: call.expects)
+            expects: call.parameters.expects)
+        // The head is masked too, so a redirect cannot take a secret to another host, a trace or the name of a limit.
+        let mask = secrets.mask(for: trail.url.text)
+        let stream = SecretMask.Stream(mask)
         let span = Self.span(of: &request, trail, call.context)
         do {
             // Before the request is sent: if the response cannot be stored, there is no call.
@@ -191,7 +194,13 @@ struct APICaller: Sendable {
             let begin = ContinuousClock.now
             defer { spent += ContinuousClock.now - begin }
             do {
-                response = try await curl.perform(request) { try await body.take($0) }
+                response = try await curl.perform(request) { piece in
+                    switch piece {
+                    case .head(let head): try await body.begin(mask(head))
+                    case .bytes(let bytes): try await body.take(stream.pass(bytes))
+                    }
+                }
+                try await body.take(stream.finish())
             } catch is ResponseBody.StopReading {}
             if let status = response?.status ?? body.head?.status { Self.end(span, status) }
             if let next = body.next {
@@ -200,17 +209,21 @@ struct APICaller: Sendable {
                 return .redirect(next)
             }
             if let head = body.head, !body.isExpected {
-                end = head.status >= 500 && head.retryAfter == nil ? .failure : .success
-                if [429, 503].contains(head.status), let pause = head.retryAfter, pause > .zero {
+                end = head.status >= 500 && head.hostPause == nil ? .failure : .success
+                if let pause = head.hostPause {
                     metrics.retryAfterHonoured()
                     call.context.limits.close(limit, for: pause)
                 }
-                throw JobFailure(unexpected: head, excerpt: body.excerpt)
+                let kind = StatusRules.kind(
+                    of: head.status, retryAfter: head.retryAfter, retried: call.parameters.retryStatus,
+                    hasEffect: trail.hasEffect)
+                throw JobFailure(kind, status: head.status, excerpt: body.excerpt)
             }
             guard var response else { preconditionFailure("an expected response was cut short") }
             end = .success
             let content = try await body.finish { try await call.context.confirmClaim() }
             if case .file(let file) = content { metrics.wroteFile(file.bytes) }
+            response.headers = mask(response.headers)
             response.redirects = trail.redirects
             response.timing.total += spent
             return .answer(RequestOutput(response, content))
@@ -255,7 +268,8 @@ struct APICaller: Sendable {
     private func request(
         _ parameters: RequestParameters, key: String, _ context: JobContext
     ) throws -> CurlRequest {
-        var fields = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
+        let headers = try secrets.adding(parameters.secrets, to: parameters.headers, for: parameters.url)
+        var fields = headers.sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
         func add(_ name: String, _ value: String) {
             if !fields.contains(where: { $0.name.lowercased() == name.lowercased() }) { fields.append((name, value)) }
         }

@@ -2,6 +2,7 @@ import AddressPolicy
 import CurlClient
 import FleetModel
 import Metrics
+import Outbound
 import RootedFiles
 
 /// # APISubsystem
@@ -25,7 +26,7 @@ package struct APISubsystem: Subsystem {
     ///   - results: where to write bodies that are too large for a result. If nil, such calls fail.
     ///   - metrics: where the metrics go.
     package init(
-        _ settings: APISettings = APISettings(), results: ResultFiles? = nil,
+        _ settings: APISettings = APISettings(), results: ResultFiles? = nil, secrets: Secrets = Secrets(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) {
         let metrics = APIMetrics(factory)
@@ -37,7 +38,7 @@ package struct APISubsystem: Subsystem {
             curl: CurlMulti(configuration),
             gate: HostGate(calls: settings.connections, callsPerHost: settings.connectionsPerHost),
             breakers: BreakerTable(settings.breaker, hostsMax: settings.breakerHostsMax), settings: settings,
-            results: results, metrics: metrics)
+            results: results, secrets: secrets, metrics: metrics)
     }
 
     /// The job types of this subsystem.

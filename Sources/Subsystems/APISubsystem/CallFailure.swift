@@ -44,30 +44,12 @@ extension JobFailure {
                 "the server executed the request, so it is not repeated, but the response could not be saved: \(error)")
     }
 
-    /// The failure for an unexpected status. 429 and 503 with Retry-After are throttled. 408, 425, 429 and 5xx are transient. All
-    /// others are permanent, because a retry would get the same response.
-    init(unexpected head: CurlHead, excerpt: [UInt8]) {
-        let code = "api.\(head.status)"
+    /// The failure for an unexpected status.
+    init(_ kind: Kind, status: Int, excerpt: [UInt8]) {
         let text = String(decoding: excerpt, as: UTF8.self).split(whereSeparator: \.isWhitespace).joined(separator: " ")
             .prefix(900)
-        let message = "the server answered \(head.status)" + (text.isEmpty ? "" : ": \(text)")
-        switch head.status {
-        case 429, 503:
-            if let pause = head.retryAfter {
-                self.init(.throttled(retryAfter: pause), code: code, message: message)
-            } else {
-                self.init(.transient, code: code, message: message)
-            }
-        case 408, 425, 500...599: self.init(.transient, code: code, message: message)
-        default: self.init(.permanent, code: code, message: message)
-        }
-    }
-}
-
-extension CurlHead {
-    /// How long the server asks clients to wait.
-    var retryAfter: Duration? {
-        header("Retry-After").flatMap { CurlResponse.retryAfter($0, responseDate: header("Date")) }
+        self.init(
+            kind, code: "api.\(status)", message: "the server answered \(status)" + (text.isEmpty ? "" : ": \(text)"))
     }
 }
 

@@ -1,5 +1,6 @@
 import CurlClient
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// The parameters of `api.request.v1`.
@@ -23,6 +24,8 @@ package struct RequestParameters: JobParameters {
     package var method: String?
     /// `Idempotency-Key` is added with the job's key, unless it is set here.
     package var headers: [String: String]?
+    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
+    package var secrets: [String: String]?
     /// Sent unchanged.
     package var body: String?
     /// A JSON body, in place of `body`. Its content type is added, unless `headers` has one. Numbers and strings are sent
@@ -32,6 +35,8 @@ package struct RequestParameters: JobParameters {
     package var timeoutMilliseconds: Int?
     /// The statuses that mean success; 200 to 299 when absent.
     package var expectedStatus: [Int]?
+    /// More statuses after which the job is retried.
+    package var retryStatus: [Int]?
     /// Maximum number of redirects to follow, 0 to 20; none when absent.
     package var followRedirects: Int?
     /// `auto` when absent.
@@ -40,9 +45,10 @@ package struct RequestParameters: JobParameters {
     package var file: String?
 
     enum CodingKeys: String, CodingKey {
-        case url, method, headers, body, json, response, file
+        case url, method, headers, secrets, body, json, response, file
         case timeoutMilliseconds = "timeout_ms"
         case expectedStatus = "expected_status"
+        case retryStatus = "retry_status"
         case followRedirects = "follow_redirects"
     }
 
@@ -56,6 +62,7 @@ package struct RequestParameters: JobParameters {
             "method": .string(description: "GET when absent", values: methods),
             "headers": .map(
                 of: .string(), description: "Idempotency-Key is added with the job's key, unless it is set here"),
+            "secrets": Secrets.schema(for: "headers"),
             "body": .string(description: "sent unchanged"),
             "json": .any(description: "a JSON body, in place of body"),
             "timeout_ms": .integer(
@@ -64,6 +71,7 @@ package struct RequestParameters: JobParameters {
                 max: timeoutMillisecondsMax),
             "expected_status": .array(
                 of: .integer(min: 100, max: 599), description: "the statuses that mean success; 200 to 299 when absent"),
+            "retry_status": StatusRules.schema,
             "follow_redirects": .integer(
                 description: "maximum number of redirects to follow; none when absent", min: 0,
                 max: CurlRequest.maxRedirects),
@@ -109,7 +117,17 @@ package struct RequestParameters: JobParameters {
         if let followRedirects, !(0...CurlRequest.maxRedirects).contains(followRedirects) {
             throw InvalidParameters("'follow_redirects' must be from 0 to \(CurlRequest.maxRedirects)")
         }
+        try StatusRules.check(retried: retryStatus)
+        if let status = retryStatus?.first(where: (expectedStatus ?? []).contains) {
+            throw InvalidParameters("\(status) is in 'expected_status' and in 'retry_status'; remove it from one")
+        }
+        try Secrets.check(secrets, headers: headers)
         try validateFile()
+    }
+
+    /// Whether a status means success.
+    func expects(_ status: Int) -> Bool {
+        expectedStatus?.contains(status) ?? ((200...299).contains(status) && retryStatus?.contains(status) != true)
     }
 
     private func validateURL() throws(InvalidParameters) {

@@ -88,14 +88,7 @@ final class ResponseBody: Sendable {
         state.withLock { $0.sink = sink }
     }
 
-    func take(_ piece: CurlPiece) async throws {
-        switch piece {
-        case .head(let head): try await begin(head)
-        case .bytes(let bytes): try await take(bytes)
-        }
-    }
-
-    private func begin(_ head: CurlHead) async throws {
+    func begin(_ head: CurlHead) async throws {
         let next = try trail.next(after: head)
         let isExpected = next == nil && expects(head.status)
         let sink = state.withLock { state in
@@ -112,7 +105,8 @@ final class ResponseBody: Sendable {
 
     private var bytesMax: Int { fileTarget?.bytesMax ?? inlineBytesMax }
 
-    private func take(_ piece: [UInt8]) async throws {
+    func take(_ piece: [UInt8]) async throws {
+        if piece.isEmpty { return }
         enum Next {
             case nothing
             case write(FileSink, [UInt8])

@@ -2,11 +2,12 @@ import BrowserPool
 import DevTools
 import EgressProxy
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// What a job needs from its tab.
 struct TabRequirements: Sendable {
-    let options: PageOptions
+    var options: PageOptions
     /// The URLs that the job opens. Only their origins get the job's headers.
     let urls: [String]
     let countsConsoleErrors: Bool
@@ -25,14 +26,32 @@ struct BrowserAccess: Sendable {
     let roots: FileRoots
     let results: ResultFiles?
     let threads: FileThreads
+    let secrets: Secrets
     let metrics: BrowserMetrics
 
     /// If a page opened more dialogs than this, a timeout mentions them, since they can be the cause.
     private static let dialogsToMention = 10
 
     func writer(_ context: JobContext) -> ResultWriter {
-        ResultWriter(results: results, context: context, metrics: metrics)
+        ResultWriter(results: results, mask: secrets.mask, context: context, metrics: metrics)
     }
+
+    /// Runs a job, and masks secrets in its files, its output and its failure.
+    func masking(
+        _ context: JobContext, _ run: (ResultWriter) async throws -> some EncodedOutput
+    ) async throws -> MaskedOutput {
+        // A page loads from many hosts, so all secrets are masked.
+        let mask = secrets.mask
+        do {
+            let json = try await run(writer(context)).json
+            let masked = mask(json)
+            return MaskedOutput(json: masked == json ? json : try RawJSON(masked).text)
+        } catch let failure as JobFailure {
+            throw mask(failure)
+        }
+    }
+
+    struct MaskedOutput: EncodedOutput { let json: String }
 
     /// Runs `body` with a new page, and closes it afterwards.
     ///
@@ -41,6 +60,11 @@ struct BrowserAccess: Sendable {
         _ use: TabRequirements, _ writer: ResultWriter,
         _ body: (OpenPage, LazyExchangeDirectory, Deadline) async throws -> Value
     ) async throws -> (Value, PageReport) {
+        var use = use
+        // Each of these origins gets all headers, so each must be allowed to.
+        for origin in Set(use.urls.compactMap(PageURL.origin)) {
+            use.options.headers = try secrets.adding(use.options.secrets, to: use.options.headers, for: origin)
+        }
         let exchange = LazyExchangeDirectory(in: pool.privateDirectory, owner: pool.account, threads)
         let result: Result<(Value, PageReport), any Error>
         do {
@@ -136,6 +160,7 @@ struct BrowserAccess: Sendable {
         _ deadline: Deadline
     ) async throws -> PagePicture {
         try await metrics.timing(.capture) {
+            try await refuseSecret(on: page, options, deadline)
             let picture = try await page.screenshot(
                 fullPage: capture.fullPage ?? false, scale: options.viewport?.scale ?? 1, deadline)
             let file = try await writer.file(suffix, at: capture.file) { try await $0.write(picture.png) }
@@ -145,11 +170,24 @@ struct BrowserAccess: Sendable {
 
     /// Prints the page to a PDF file.
     func pdf(
-        _ capture: PDFOptions, of page: OpenPage, _ suffix: String, _ writer: ResultWriter, _ deadline: Deadline
+        _ capture: PDFOptions, of page: OpenPage, _ options: PageOptions, _ suffix: String, _ writer: ResultWriter,
+        _ deadline: Deadline
     ) async throws -> FileReference {
         try await metrics.timing(.capture) {
-            try await writer.file(suffix, at: capture.file) { try await page.pdf(capture, to: $0, deadline) }
+            try await refuseSecret(on: page, options, deadline)
+            return try await writer.file(suffix, at: capture.file) { try await page.pdf(capture, to: $0, deadline) }
         }
+    }
+
+    /// A secret cannot be masked in a picture, so a page that shows one is not captured.
+    private func refuseSecret(on page: OpenPage, _ options: PageOptions, _ deadline: Deadline) async throws {
+        guard options.secrets != nil else { return }
+        let text = try await page.evaluate("document.documentElement.innerText", in: page.top, deadline)
+        guard secrets.mask(text) != text else { return }
+        throw JobFailure(
+            .permanent, code: "secret.on-page",
+            message:
+                "the page shows a secret, which cannot be masked in a screenshot or a PDF; ask for its text instead")
     }
 
     /// Copies files from the roots to a directory that the browser can read, because it can run as another user.

@@ -24,20 +24,6 @@ enum BrowserFailure {
         return JobFailure(.permanent, code: "browser.exception", message: "the JavaScript threw an exception: \(first)")
     }
 
-    /// The failure of a page with a status of 400 or higher, if the job asks for this.
-    ///
-    /// - Parameter pause: the time from the Retry-After header.
-    static func status(_ status: Int, retryAfter pause: Duration?) -> JobFailure {
-        let kind: JobFailure.Kind =
-            switch status {
-            case 429, 503: pause.map { .throttled(retryAfter: $0) } ?? .transient
-            case 408, 425, 500...: .transient
-            default: .permanent
-            }
-        return JobFailure(
-            kind, code: "browser.status-\(status)", message: "the server answered \(status)")
-    }
-
     /// The failure of a navigation, from Chromium's error name and the proxy's failed connections.
     ///
     /// - Parameter failures: the failed connections since the navigation started. The browser does not know why they failed, the

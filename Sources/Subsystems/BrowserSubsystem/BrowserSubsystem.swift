@@ -1,6 +1,7 @@
 import BrowserPool
 import FleetModel
 import Metrics
+import Outbound
 import ProcessRunner
 import RootedFiles
 
@@ -31,12 +32,13 @@ package struct BrowserSubsystem: Subsystem {
     /// - Throws: `BrowserPoolError` for an invalid setting, or if the machine has no browser or no sandbox.
     package init(
         _ settings: BrowserSettings = BrowserSettings(), roots: FileRoots, results: ResultFiles?, threads: FileThreads,
+        secrets: Secrets = Secrets(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(BrowserPoolError) {
         self.settings = settings
         access = BrowserAccess(
             pool: try BrowserPool(settings.pool, metrics: factory), settings: settings, roots: roots, results: results,
-            threads: threads, metrics: BrowserMetrics(factory))
+            threads: threads, secrets: secrets, metrics: BrowserMetrics(factory))
     }
 
     /// Creates an instance that only describes its job types. This works even on machines without a browser. Its jobs fail.
@@ -82,10 +84,12 @@ package struct BrowserSubsystem: Subsystem {
         JobDefinition(
             VisitParameters.self, summary: "opens a web page in a browser; returns text, links, a screenshot and so on",
             timeout: .milliseconds(VisitParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: VisitParameters, context: JobContext) -> VisitOutput in
+        ) { (parameters: VisitParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
             let access = try requireAccess()
             return try await access.metrics.measuring("visit") {
-                try await VisitRun(parameters: parameters, access: access, writer: access.writer(context)).run()
+                try await access.masking(context) {
+                    try await VisitRun(parameters: parameters, access: access, writer: $0).run()
+                }
             }
         }
     }
@@ -95,10 +99,12 @@ package struct BrowserSubsystem: Subsystem {
             ScriptParameters.self,
             summary: "runs steps in a browser: open, click, type, read; returns the result of each",
             timeout: .milliseconds(ScriptParameters.timeoutMillisecondsMax) + margin
-        ) { (parameters: ScriptParameters, context: JobContext) -> ScriptOutput in
+        ) { (parameters: ScriptParameters, context: JobContext) -> BrowserAccess.MaskedOutput in
             let access = try requireAccess()
             return try await access.metrics.measuring("script") {
-                try await ScriptRun(parameters: parameters, access: access, writer: access.writer(context)).run()
+                try await access.masking(context) {
+                    try await ScriptRun(parameters: parameters, access: access, writer: $0).run()
+                }
             }
         }
     }

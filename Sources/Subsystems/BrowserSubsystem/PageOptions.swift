@@ -1,5 +1,6 @@
 import FleetModel
 import FoundationEssentials
+import Outbound
 
 /// The member `page` of both job types: how to request and show a page.
 package struct PageOptions: Codable, Sendable, Hashable {
@@ -12,6 +13,8 @@ package struct PageOptions: Codable, Sendable, Hashable {
     package var timezone: String?
     /// Sent only to the origins of the URLs in the job's parameters.
     package var headers: [String: String]?
+    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
+    package var secrets: [String: String]?
     package var cookies: [Cookie]?
     /// The answer to `alert`, `confirm` and `prompt`; `dismiss` when absent. "Leave this page?" is always accepted.
     package var dialogs: DialogAnswer?
@@ -19,7 +22,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
     package var downloads: Downloads?
 
     enum CodingKeys: String, CodingKey {
-        case viewport, locale, timezone, headers, cookies, dialogs, downloads
+        case viewport, locale, timezone, headers, secrets, cookies, dialogs, downloads
         case userAgent = "user_agent"
     }
 
@@ -98,6 +101,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
             "timezone": .string(description: "a name of the time zone database, such as Europe/Berlin"),
             "headers": .map(
                 of: .string(), description: "sent only to the origins of the URLs in the job's parameters"),
+            "secrets": Secrets.schema(for: "headers"),
             "cookies": .array(
                 of: .object(
                     [
@@ -139,7 +143,8 @@ package struct PageOptions: Codable, Sendable, Hashable {
     }
 
     private func validateHeaders() throws(InvalidParameters) {
-        guard let headers else { return }
+        try Secrets.check(secrets, headers: headers)
+        let headers = (headers ?? [:]).merging(secrets ?? [:]) { $1 }
         if headers.count > Self.headersMax {
             throw InvalidParameters("'page.headers' has \(headers.count) members; the limit is \(Self.headersMax)")
         }

@@ -1,5 +1,6 @@
 import CurlClient
 import DevTools
+import Outbound
 import Synchronization
 
 /// Keeps the ``PageState`` of a page up to date from its events, and lets tasks wait for a state.
@@ -205,7 +206,6 @@ extension PageEvent {
 
 extension Network.Response {
     fileprivate var retryAfter: Duration? {
-        func header(_ name: String) -> String? { headers.first { $0.key.lowercased() == name }?.value }
-        return header("retry-after").flatMap { CurlResponse.retryAfter($0, responseDate: header("date")) }
+        CurlHead(status: 0, headers: headers.map { ($0, $1) }, finalURL: "").retryAfter
     }
 }

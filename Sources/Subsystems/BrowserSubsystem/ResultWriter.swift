@@ -1,10 +1,12 @@
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Writes results that are too large for the job's output to files under a root.
 struct ResultWriter: Sendable {
     /// Nil if there is no writable root.
     let results: ResultFiles?
+    let mask: SecretMask
     let context: JobContext
     let metrics: BrowserMetrics
 
@@ -24,7 +26,7 @@ struct ResultWriter: Sendable {
                 type: context.type.name, key: context.key, token: context.token, suffix: suffix,
                 at: try path.map { text throws(FileError) in try RootedPath(text) })
             do {
-                try await write(sink)
+                try await write(sink.filtered(by: mask.filter))
                 let file = try await sink.finish { try await context.confirmClaim() }
                 metrics.wroteFile(file.bytes)
                 return file

@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 
 /// The parameters of `browser.visit.v1`.
 package struct VisitParameters: JobParameters {
@@ -46,6 +47,8 @@ package struct VisitParameters: JobParameters {
     package var pdf: PDFOptions?
     /// Whether a status of 400 or higher fails the job; false when absent.
     package var failOnStatus: Bool?
+    /// Statuses after which the job is retried, also without `fail_on_status`.
+    package var retryStatus: [Int]?
     package var page: PageOptions?
 
     enum CodingKeys: String, CodingKey {
@@ -53,6 +56,7 @@ package struct VisitParameters: JobParameters {
         case waitUntil = "wait_until"
         case timeoutMilliseconds = "timeout_ms"
         case failOnStatus = "fail_on_status"
+        case retryStatus = "retry_status"
     }
 
     package static let timeoutMillisecondsDefault = 30_000
@@ -79,6 +83,7 @@ package struct VisitParameters: JobParameters {
             "screenshot": .object(ScreenshotOptions.members, description: "take a screenshot, as a PNG file"),
             "pdf": .object(PDFOptions.members, description: "print the page to a PDF file"),
             "fail_on_status": .boolean(description: "whether a status of 400 or higher fails the job"),
+            "retry_status": StatusRules.schema,
             "page": PageOptions.schema,
         ], required: ["url"])
 
@@ -118,6 +123,7 @@ package struct VisitParameters: JobParameters {
         if let one = screenshot?.file, one == pdf?.file {
             throw InvalidParameters("'screenshot.file' and 'pdf.file' are the same file; give two different ones")
         }
+        try StatusRules.check(retried: retryStatus)
         try page?.validate()
     }
 

@@ -1,4 +1,5 @@
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Runs a `browser.visit.v1` job.
@@ -22,7 +23,8 @@ struct VisitRun: Sendable {
         let use = TabRequirements(
             options: options, urls: [parameters.url],
             countsConsoleErrors: parameters.want?.contains(.consoleErrors) ?? false,
-            countsRequests: parameters.condition == .networkIdle, readsRetryAfter: parameters.failOnStatus == true,
+            countsRequests: parameters.condition == .networkIdle,
+            readsRetryAfter: parameters.failOnStatus == true || parameters.retryStatus != nil,
             limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
         let (output, report) = try await access.withPage(use, writer) { page, _, deadline in
             context.progress(0, "opening \(PageURL.host(parameters.url) ?? "the page")")
@@ -52,8 +54,11 @@ struct VisitRun: Sendable {
         let snapshot = try await access.metrics.timing(.collect) {
             try await page.collect(Set(parameters.want ?? []), inlineUnits: inlineMax, deadline)
         }
-        if parameters.failOnStatus == true, snapshot.status >= 400 {
-            throw BrowserFailure.status(snapshot.status, retryAfter: page.watch.page.retryAfter)
+        let (status, retried) = (snapshot.status, parameters.retryStatus)
+        if parameters.failOnStatus == true && status >= 400 || retried?.contains(status) == true {
+            throw JobFailure(
+                StatusRules.kind(of: status, retryAfter: page.watch.page.retryAfter, retried: retried),
+                code: "browser.status-\(status)", message: "the server answered \(status)")
         }
         var output = VisitOutput(
             finalURL: snapshot.url, status: snapshot.status == 0 ? nil : snapshot.status, title: snapshot.title)
@@ -67,7 +72,7 @@ struct VisitRun: Sendable {
             output.screenshot = try await access.screenshot(capture, of: page, options, ".png", writer, deadline)
         }
         if let capture = parameters.pdf {
-            output.pdf = try await access.pdf(capture, of: page, ".pdf", writer, deadline)
+            output.pdf = try await access.pdf(capture, of: page, options, ".pdf", writer, deadline)
         }
         return output
     }

@@ -2,6 +2,7 @@ import CurlClient
 import FleetModel
 import Metrics
 import NetworkClient
+import Outbound
 import RootedFiles
 
 /// # NetworkSubsystem
@@ -29,6 +30,7 @@ package struct NetworkSubsystem: Subsystem {
     let curl: CurlMulti
     let roots: FileRoots
     let threads: FileThreads
+    let secrets: Secrets
     /// Limits the probes and downloads of this worker.
     let semaphore: Semaphore
     let partials: PartialFiles
@@ -40,6 +42,7 @@ package struct NetworkSubsystem: Subsystem {
     /// - Throws: if `network.ca_file` cannot be read.
     package init(
         _ settings: NetworkSettings = NetworkSettings(), roots: FileRoots, threads: FileThreads,
+        secrets: Secrets = Secrets(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws {
         let metrics = NetworkMetrics(factory)
@@ -47,6 +50,7 @@ package struct NetworkSubsystem: Subsystem {
         self.metrics = metrics
         self.roots = roots
         self.threads = threads
+        self.secrets = secrets
         let readiness = Readiness()
         self.readiness = readiness
         resolver = Resolver(

@@ -1,20 +1,26 @@
 import FleetModel
 import Glibc
+import Outbound
 import Synchronization
 
 /// Splits an output of a program into lines for the job's log.
 final class OutputLines: Sendable {
     private let level: JobLogLine.Level
     private let withLog: AttemptLog.Access
+    private let stream: SecretMask.Stream
     /// The start of a line whose end has not come yet.
     private let open = Mutex<[UInt8]>([])
 
     /// Enough for the log to see that a line is too long.
     private static let bytesMax = AttemptLog.lineBytesMax + 4
 
-    init(_ level: JobLogLine.Level, _ context: JobContext) { (self.level, withLog) = (level, context.withLog) }
+    init(_ level: JobLogLine.Level, _ mask: SecretMask, _ context: JobContext) {
+        (self.level, stream, withLog) = (level, SecretMask.Stream(mask), context.withLog)
+    }
 
-    func take(_ bytes: UnsafeRawBufferPointer) {
+    func take(_ bytes: UnsafeRawBufferPointer) { stream.pass(bytes).withUnsafeBytes(split) }
+
+    private func split(_ bytes: UnsafeRawBufferPointer) {
         guard let base = bytes.baseAddress else { return }
         var (starts, next) = ([0], 0)
         while let end = memchr(base + next, Int32(UInt8(ascii: "\n")), bytes.count - next) {
@@ -34,6 +40,7 @@ final class OutputLines: Sendable {
 
     /// The program has ended. Its last line need not have a line break.
     func finish() {
+        stream.finish().withUnsafeBytes(split)
         let last = open.withLock { exchange(&$0, with: []) }
         if !last.isEmpty { withLog { $0.append(Self.text(last), level: level) } }
     }

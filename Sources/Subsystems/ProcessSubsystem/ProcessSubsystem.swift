@@ -1,6 +1,7 @@
 import FleetModel
 import Glibc
 import Metrics
+import Outbound
 import ProcessRunner
 import RootedFiles
 
@@ -26,6 +27,7 @@ package struct ProcessSubsystem: Subsystem {
     private let roots: FileRoots
     private let threads: FileThreads
     private let results: ResultFiles?
+    private let secrets: Secrets
     private let metrics: ProcessMetrics
 
     /// - Parameters:
@@ -34,12 +36,13 @@ package struct ProcessSubsystem: Subsystem {
     ///   - factory: where the metrics go.
     /// - Throws: ``ProcessSettingsError`` if an executable cannot be run or the user does not exist.
     package init(
-        _ settings: ProcessSettings, roots: FileRoots, threads: FileThreads,
+        _ settings: ProcessSettings, roots: FileRoots, threads: FileThreads, secrets: Secrets = Secrets(),
         metrics factory: any MetricsFactory = MetricsSystem.factory
     ) throws(ProcessSettingsError) {
         self.settings = settings
         self.roots = roots
         self.threads = threads
+        self.secrets = secrets
         do throws(FileError) {
             results =
                 roots.roots.contains(where: \.isWritable)
@@ -88,17 +91,21 @@ package struct ProcessSubsystem: Subsystem {
     ) async throws -> RunOutput {
         var command = try await command(parameters, context)
         command.cancellationGrace = settings.cancellationGrace
-        let stdout = try await sink(parameters.stdoutFile, context)
-        let stderr = try await sink(parameters.stderrFile, context)
-        if let stdout { command.output = .stream { try await stdout.write($0) } }
-        if let stderr { command.error = .stream { try await stderr.write($0) } }
+        let stdout = try await sink(parameters.stdoutFile, parameters.executable, context)
+        let stderr = try await sink(parameters.stderrFile, parameters.executable, context)
+        // A program can read the files of secrets that are not its own, so all are masked. The capture is longer than the limit,
+        // because a secret that is cut would not be found.
+        let (mask, outputBytes) = (secrets.mask, min(parameters.outputBytes ?? .max, settings.outputBytesMax))
+        let capture = OutputPlan.capture(bytesMax: outputBytes == 0 ? 0 : outputBytes + mask.bytesMax)
+        command.output = stdout.map { .stream($0.write) } ?? capture
+        command.error = stderr.map { .stream($0.write) } ?? capture
         // A job keeps secrets out of the ledger with a file, or with `output_bytes` of 0. Its log must not have them either.
-        let lines = (output: OutputLines(.stdout, context), error: OutputLines(.stderr, context))
+        let lines = (output: OutputLines(.stdout, mask, context), error: OutputLines(.stderr, mask, context))
         if case .capture(1...) = command.output { command.onOutput = { lines.output.take($0) } }
         if case .capture(1...) = command.error { command.onError = { lines.error.take($0) } }
         defer { for output in [lines.output, lines.error] { output.finish() } }
         return try await metrics.measuring {
-            let end: ProcessEnd
+            var end: ProcessEnd
             do {
                 command.account = try accounts.next(sharesFiles: true)
                 end = try await metrics.run(command, on: runner)
@@ -107,6 +114,8 @@ package struct ProcessSubsystem: Subsystem {
             } catch let error as FileError {
                 throw exitPolicy.failure(error)
             }
+            end.output.bytes = Array(mask(end.output.bytes).prefix(outputBytes))
+            end.error.bytes = Array(mask(end.error.bytes).prefix(outputBytes))
             if end.cause == .cancelled { throw CancellationError() }
             if let failure = exitPolicy.failure(end) { throw failure }
             do {
@@ -120,7 +129,7 @@ package struct ProcessSubsystem: Subsystem {
     }
 
     /// Opens the file for an output, if the job asks for one. If it is released before it is finished, no file is left behind.
-    private func sink(_ path: String?, _ context: JobContext) async throws -> FileSink? {
+    private func sink(_ path: String?, _ executable: String, _ context: JobContext) async throws -> FileSink? {
         guard let path else { return nil }
         guard let results else {
             throw JobFailure(
@@ -131,7 +140,8 @@ package struct ProcessSubsystem: Subsystem {
             return try await results.sink(
                 type: context.type.name, key: context.key, token: context.token, at: try RootedPath(path),
                 // So that a full disk is detected before the program runs.
-                reserving: ResultFiles.reservedBytes)
+                reserving: ResultFiles.reservedBytes
+            ).filtered(by: secrets.mask(for: executable).filter)
         } catch let error as FileError {
             throw JobFailure(error)
         }
@@ -155,7 +165,8 @@ package struct ProcessSubsystem: Subsystem {
         let limits = settings.limits(parameters.limits)
         // Java lets garbage fill a quarter of the machine before it collects it. It needs the rest of the limit for itself.
         environment["JAVA_TOOL_OPTIONS"] = limits.treeMemoryBytes.map { "-Xmx\($0 / 1_024 * 7 / 10)k" }
-        for (name, value) in parameters.environment ?? [:] {
+        let variables = try secrets.adding(parameters.secrets, to: parameters.environment, for: parameters.executable)
+        for (name, value) in variables {
             guard settings.variables.contains(name) else {
                 throw JobFailure(
                     .permanent, code: "process.variable",
@@ -164,11 +175,9 @@ package struct ProcessSubsystem: Subsystem {
             }
             environment[name] = value
         }
-        let outputBytes = min(parameters.outputBytes ?? settings.outputBytesMax, settings.outputBytesMax)
         return ProcessCommand(
             executable, parameters.arguments ?? [], environment: environment,
             directory: try await directory(parameters.directory), input: parameters.input,
-            output: .capture(bytesMax: outputBytes), error: .capture(bytesMax: outputBytes),
             timeout: min(
                 .milliseconds(parameters.timeoutMilliseconds ?? RunParameters.timeoutMillisecondsDefault),
                 settings.timeoutMax),

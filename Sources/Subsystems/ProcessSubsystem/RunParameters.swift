@@ -1,5 +1,6 @@
 import FleetModel
 import FoundationEssentials
+import Outbound
 import ProcessRunner
 import RootedFiles
 
@@ -38,6 +39,8 @@ package struct RunParameters: JobParameters {
     package var arguments: [String]?
     /// Only variables in `process.variables`. `PATH`, `LANG` and the job's key, attempt and token are added.
     package var environment: [String: String]?
+    /// More such variables, each with the name of a secret in braces: `{github}`.
+    package var secrets: [String: String]?
     /// The working directory, under a root, such as `data:work`; `/` when absent.
     package var directory: String?
     /// Standard input; empty when both are absent.
@@ -59,7 +62,7 @@ package struct RunParameters: JobParameters {
     package var retryExit: [Int32]?
 
     enum CodingKeys: String, CodingKey {
-        case executable, arguments, environment, directory, stdin, limits
+        case executable, arguments, environment, secrets, directory, stdin, limits
         case stdinBase64 = "stdin_base64"
         case timeoutMilliseconds = "timeout_ms"
         case graceMilliseconds = "grace_ms"
@@ -80,6 +83,7 @@ package struct RunParameters: JobParameters {
             "executable": .string(description: "an absolute path, as in process.executables"),
             "arguments": .array(of: .string(), description: "without the program's own name; at most \(argumentsMax)"),
             "environment": .map(of: .string(), description: "variables; only those in process.variables"),
+            "secrets": Secrets.schema(for: "variables"),
             "directory": .string(description: "working directory, under a root, such as data:work"),
             "stdin": .string(description: "standard input, as text"),
             "stdin_base64": .string(description: "standard input, as bytes in Base64"),
@@ -117,7 +121,9 @@ package struct RunParameters: JobParameters {
         guard executable.hasPrefix("/") else {
             throw InvalidParameters("'executable' must be an absolute path, but is '\(executable.prefix(80))'")
         }
-        let texts = (arguments ?? []) + (environment ?? [:]).map { "\($0)=\($1)" }
+        try Secrets.check(secrets, beside: Array((environment ?? [:]).keys))
+        let variables = (environment ?? [:]).merging(secrets ?? [:]) { $1 }
+        let texts = (arguments ?? []) + variables.map { "\($0)=\($1)" }
         if (arguments ?? []).count > Self.argumentsMax {
             throw InvalidParameters(
                 "'arguments' has \(arguments?.count ?? 0) members; the limit is \(Self.argumentsMax)")
@@ -132,7 +138,7 @@ package struct RunParameters: JobParameters {
                         + "Pass large data in 'stdin'")
             }
         }
-        if let name = environment?.keys.first(where: { $0.isEmpty || $0.contains("=") }) {
+        if let name = variables.keys.first(where: { $0.isEmpty || $0.contains("=") }) {
             throw InvalidParameters("'\(name.prefix(80))' is not a valid name for a variable")
         }
         if stdin != nil && stdinBase64 != nil {

@@ -164,16 +164,23 @@ extension ServerTests {
             #expect((end.kind, end.code) == (.transient, "api.\(status)"))
         }
 
-        @Test("A job waits as long as Retry-After says", arguments: [429, 503])
+        @Test("A job waits as long as Retry-After says", arguments: [403, 429, 503])
         func throttled(_ status: Int) async throws {
             let end = try await failure(RequestParameters(url: "\(url)/status/\(status)?after=7"))
             #expect((end.kind, end.code) == (.throttled(retryAfter: .seconds(7)), "api.\(status)"))
         }
 
-        @Test("An invalid Retry-After is ignored")
+        @Test("After an invalid Retry-After, the job is retried as usual")
         func oddPause() async throws {
             #expect(try await failure(RequestParameters(url: "\(url)/status/429?after=soon")).kind == .transient)
-            #expect(try await failure(RequestParameters(url: "\(url)/status/404?after=7")).kind == .permanent)
+            #expect(try await failure(RequestParameters(url: "\(url)/status/403?after=0")).kind == .transient)
+        }
+
+        @Test("A job can name more statuses to retry", arguments: [202, 409])
+        func retryStatus(_ status: Int) async throws {
+            var parameters = RequestParameters(url: "\(url)/status/\(status)", method: "POST")
+            parameters.retryStatus = [202, 409]
+            #expect(try await failure(parameters).kind == .transient)
         }
 
         @Test("A refused connection is transient")

@@ -70,17 +70,20 @@ extension BrowserTests {
             let failure = try await fixture.failure(VisitParameters(url: url, failOnStatus: true))
             #expect(failure.code == "browser.status-\(status)")
             #expect(failure.kind == (status == 404 ? .permanent : .transient))
+            var retried = VisitParameters(url: url)
+            retried.retryStatus = [status]
+            #expect(try await fixture.failure(retried).kind == .transient)
         }
 
         @Test(
             "With Retry-After, the job is retried after that time",
-            arguments: [429, 503, 500])
+            arguments: [429, 503, 403])
         func retryAfter(_ status: Int) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             let failure = try await fixture.failure(
                 VisitParameters(url: server.url("status?status=\(status)&after=40"), failOnStatus: true))
             #expect(failure.code == "browser.status-\(status)")
-            #expect(failure.kind == (status == 500 ? .transient : .throttled(retryAfter: .seconds(40))))
+            #expect(failure.kind == .throttled(retryAfter: .seconds(40)))
         }
 
         @Test("A visit waits for an element that appears late")

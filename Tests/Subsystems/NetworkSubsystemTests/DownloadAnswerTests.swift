@@ -11,7 +11,7 @@ private func head(_ status: Int, _ headers: [(String, String)] = []) -> CurlHead
 private let part = PartialState(offset: 100, validator: .etag(#""a""#), total: 1_000)
 
 private func judge(_ head: CurlHead, _ state: PartialState = part) -> DownloadAnswer {
-    DownloadAnswer.judge(head, state, retryAfter: nil)
+    DownloadAnswer.judge(head, state, retried: nil)
 }
 
 private func isMismatch(_ answer: DownloadAnswer) -> Bool { if case .mismatch = answer { true } else { false } }
@@ -78,16 +78,16 @@ struct DownloadAnswerTests {
 
     @Test("Other statuses fail with their kind")
     func failures() {
-        func kind(_ status: Int, _ retryAfter: Duration? = nil) -> JobFailure.Kind? {
-            if case .failed(let failure) = DownloadAnswer.judge(head(status), part, retryAfter: retryAfter) {
+        func kind(_ status: Int, _ headers: [(String, String)] = []) -> JobFailure.Kind? {
+            if case .failed(let failure) = DownloadAnswer.judge(head(status, headers), part, retried: [409]) {
                 failure.kind
             } else {
                 nil
             }
         }
         #expect([400, 401, 403, 404, 410, 204, 304].allSatisfy { kind($0) == .permanent })
-        #expect([408, 425, 429, 500, 502, 503, 504].allSatisfy { kind($0) == .transient })
-        #expect(kind(429, .seconds(3)) == .throttled(retryAfter: .seconds(3)))
+        #expect([408, 409, 425, 429, 500, 502, 503, 504].allSatisfy { kind($0) == .transient })
+        #expect(kind(403, [("Retry-After", "3")]) == .throttled(retryAfter: .seconds(3)))
     }
 
     @Test("Checksums need a known algorithm and the right length")

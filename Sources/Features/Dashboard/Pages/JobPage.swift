@@ -23,7 +23,7 @@ extension DashboardPages {
     func record() async throws -> JobRecord {
         let job = try identity()
         guard let record = try await store.job(job.key, subsystem: job.subsystem).first else { throw missing }
-        return record
+        return operations.shown(record)
     }
 
     func jobPage() async throws -> WebPage {
@@ -76,7 +76,7 @@ extension DashboardPages {
         }
         if let name = fields["step"] {
             let steps =
-                StepLimit.flaw(inName: name) == nil ? try await store.steps(of: record.identity, named: name).steps : []
+                StepLimit.flaw(inName: name) == nil ? try await operations.steps(of: record, named: name).steps : []
             guard let step = steps.first else { throw PageError("The job has no such step.", status: 404) }
             return PageResponse(step.document, type: "application/json")
         }

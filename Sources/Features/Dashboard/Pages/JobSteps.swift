@@ -13,7 +13,7 @@ extension DashboardPages {
         var steps = record.summary.steps
         var next: Int? = record.summary.stepCount > Self.stepsPerPage ? 0 : nil
         if let after = Int(self["steps"]) {
-            (steps, next) = try await store.steps(of: record.identity, after: after, atMost: Self.stepsPerPage)
+            (steps, next) = try await operations.steps(of: record, after: after, atMost: Self.stepsPerPage)
         }
         let table = HTML.table(
             ["Name", "Kind", "State", "#Started", "#Ended", "Result"], steps, empty: "No more steps.", bytesMax: 30_000

@@ -21,7 +21,7 @@ extension DashboardPages {
             let first = group.members[0]
             // A message without a valid type, such as an enqueue request, can contain jobs of any type.
             let isHidden = settings.hides(first.type) || first.identity == nil && !settings.hiddenTypes.isEmpty
-            let body = String(decoding: first.delivery.body.prefix(400), as: UTF8.self)
+            let body = CredentialHeaders.masking(String(decoding: first.delivery.body.prefix(400), as: UTF8.self))
             let values = ["messages": group.name, "count": String(group.members.count)]
             let canReplay = group.members.contains { $0.original != nil }
             return [

@@ -20,12 +20,12 @@ extension DashboardPages {
             bytesMax: .max
         ) { schedule in
             let (name, latest) = (schedule.name, runs[ExactText(schedule.name)] ?? [])
-            let tally = ScheduleView(schedule, runs: latest, in: operations).tally
+            let view = ScheduleView(schedule, runs: latest, in: operations)
             return [
                 "<a href='\(address("/schedules", ["name": name]))'><b>\(name, max: 200)</b></a>\(Self.failing(schedule))",
-                "\(Self.marks(latest))<small><a href='\(Self.runsAddress(name))'>\(tally ?? "Show runs")</a></small>",
+                "\(Self.marks(latest))<small><a href='\(Self.runsAddress(name))'>\(view.tally ?? "Show runs")</a></small>",
                 "<code>\(schedule.expression, max: 100)</code><small>\(schedule.zone, max: 60)</small>",
-                "\(schedule.type, max: 120)<small>\(content(schedule.payload, of: schedule.type, max: 120))</small>",
+                "\(schedule.type, max: 120)<small>\(content(view.payload?.text ?? "", of: schedule.type, max: 120))</small>",
                 .time(schedule.lastAt),
                 "\(Self.next(of: schedule))\(if: schedule.skipped > 0, "<small>\(schedule.skipped) skipped</small>")",
                 "\(runButton(schedule))\(pauseButton(schedule))\(button("Remove", "remove schedule", ["schedule": name]))",
@@ -61,7 +61,7 @@ extension DashboardPages {
         let shown = view.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
             <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
-            <dt>payload</dt><dd>\(content(schedule.payload, of: schedule.type, max: 2_000))</dd>\
+            <dt>payload</dt><dd>\(content(view.payload?.text ?? "", of: schedule.type, max: 2_000))</dd>\
             <dt>next</dt><dd>\(Self.next(of: schedule))</dd><dt>last</dt><dd>\(HTML.time(schedule.lastAt))</dd></dl>
             """
         return WebPage(

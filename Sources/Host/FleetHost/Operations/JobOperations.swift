@@ -32,7 +32,7 @@ extension OperationContext {
     private func jobs(_ key: String, in subsystem: String?) async throws -> [JobRecord] {
         for key in [ownKey(key), key].compactMap(\.self) where !key.utf8.contains(0) {
             let found = try await store.job(key, subsystem: subsystem).filter { has(.view) || owns($0) }
-            if !found.isEmpty { return found }
+            if !found.isEmpty { return found.map(shown) }
         }
         return []
     }
@@ -77,16 +77,29 @@ extension OperationContext {
         try require(Grant(kind, JobType.isSubsystem(subsystem) ? subsystem : "*"))
     }
 
-    /// Whether the caller can see the job's payload, its results and its error messages.
-    func showsContent(of record: JobRecord) -> Bool {
-        owns(record) && has(Grant("read", record.type)) || !hides(record.type)
+    /// Whether the caller has the grant `read` for this job. Others are viewers, who do not see its credential headers.
+    private func reads(_ record: JobRecord) -> Bool { owns(record) && has(Grant("read", record.type)) }
+
+    /// The record as the caller sees it. Only callers with `read` can change a payload, so a mask is never stored.
+    package func shown(_ record: JobRecord) -> JobRecord { reads(record) ? record : record.masked }
+
+    /// One page of a job's steps, without credential headers for viewers.
+    package func steps(of record: JobRecord, named name: String? = nil, after: Int = 0, atMost count: Int = 500)
+        async throws
+        -> (steps: [StepRecord], next: Int?)
+    {
+        let page = try await store.steps(of: record.identity, named: name, after: after, atMost: count)
+        return reads(record) ? page : (page.steps.map { $0.changingOutput(\.masked) }, page.next)
     }
+
+    /// Whether the caller can see the job's payload, its results and its error messages.
+    func showsContent(of record: JobRecord) -> Bool { reads(record) || !hides(record.type) }
 
     /// ``JobRecord/document``, without what the caller must not see.
     func document(of record: JobRecord) -> RawJSON {
         var record = record
         let isShown = showsContent(of: record)
-        if !isShown { record.summary.removeValues() }
+        if !isShown { record.summary.changeValues { _ in nil } }
         let whole = RawJSON(unchecked: String(decoding: record.document, as: UTF8.self))
         if isShown { return whole }
         let hidden = [

@@ -65,7 +65,8 @@ package struct ScheduleView: Codable, Sendable {
         (fault, waitsFor, lastAt) = (record.fault, record.waitsFor, record.lastAt)
         (urgent, paused, skipped) = (record.isUrgent, record.paused, record.skipped)
         let readable = context.hides(record.type) ? nil : record
-        payload = readable.map { RawJSON(unchecked: $0.payload) }
+        let isViewer = context.confinedUser != nil || !context.has(Grant("read", record.type))
+        payload = readable.map { RawJSON(unchecked: isViewer ? CredentialHeaders.masking($0.payload) : $0.payload) }
         (replyTo, correlationID, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
         expiresIn = record.expiresIn?.milliseconds

@@ -48,12 +48,12 @@ package struct ListSteps: FleetOperation {
         let record = try await context.existingJob(subsystem, key)
         if !context.has(.view) { try context.require(Grant("read", record.type)) }
         try record.requireDetails()
-        let page = try await context.store.steps(of: record.identity, named: name, after: after ?? 0)
+        let page = try await context.steps(of: record, named: name, after: after ?? 0)
         if let name, page.steps.isEmpty {
             throw Problem(
                 .notFound, "\(record.identity) has no step '\(name)'; to see all: gaia job steps \(record.identity)")
         }
-        let steps = context.showsContent(of: record) ? page.steps : page.steps.map(\.withoutOutput)
+        let steps = context.showsContent(of: record) ? page.steps : page.steps.map { $0.changingOutput { _ in nil } }
         return Answer(steps: steps.map { RawJSON(unchecked: $0.document) }, next: page.next)
     }
 }

@@ -1,5 +1,6 @@
 import CurlClient
 import FleetModel
+import Outbound
 
 /// How much of a file has been downloaded, and which version of it.
 struct PartialState: Sendable, Equatable {
@@ -51,7 +52,8 @@ enum DownloadAnswer: Equatable {
     case mismatch(String)
     case failed(JobFailure)
 
-    static func judge(_ head: CurlHead, _ part: PartialState, retryAfter: Duration?) -> DownloadAnswer {
+    /// - Parameter retried: the job's `retry_status`.
+    static func judge(_ head: CurlHead, _ part: PartialState, retried: [Int]?) -> DownloadAnswer {
         switch head.status {
         case 200:
             // With a transfer coding, Content-Length must be ignored (RFC 9112, 6.3).
@@ -65,7 +67,9 @@ enum DownloadAnswer: Equatable {
                 return .complete
             }
             return .mismatch("the server has no data after byte \(part.offset)")
-        default: return .failed(failure(head, retryAfter))
+        case let status:
+            let kind = StatusRules.kind(of: status, retryAfter: head.retryAfter, retried: retried)
+            return .failed(JobFailure(kind, code: "network.http-\(status)", message: "the server answered \(status)"))
         }
     }
 
@@ -97,18 +101,6 @@ enum DownloadAnswer: Equatable {
             }
         }
         return .rest(end: last + 1, total: range.total ?? part.total)
-    }
-
-    private static func failure(_ head: CurlHead, _ retryAfter: Duration?) -> JobFailure {
-        let code = "network.http-\(head.status)"
-        let message = "the server answered \(head.status)"
-        switch head.status {
-        case 429, 503:
-            if let retryAfter { return JobFailure(.throttled(retryAfter: retryAfter), code: code, message: message) }
-            return JobFailure(.transient, code: code, message: message)
-        case 408, 425, 500...599: return JobFailure(.transient, code: code, message: message)
-        default: return JobFailure(.permanent, code: code, message: message)
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 import CurlClient
 import Digests
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// The parameters of `network.download.v1`.
@@ -14,6 +15,10 @@ package struct DownloadParameters: JobParameters {
     package var path: String
     /// Sent with each request, such as `Authorization`.
     package var headers: [String: String]?
+    /// More headers, each with the name of a secret in braces: `Bearer {github}`.
+    package var secrets: [String: String]?
+    /// More statuses after which the job is retried.
+    package var retryStatus: [Int]?
     /// `sha256:`, `sha512:` or `md5:` and the digest in hexadecimal.
     package var checksum: String?
     /// The expected size, in bytes.
@@ -34,7 +39,8 @@ package struct DownloadParameters: JobParameters {
     }
 
     enum CodingKeys: String, CodingKey {
-        case url, path, headers, checksum, size
+        case url, path, headers, secrets, checksum, size
+        case retryStatus = "retry_status"
         case bytesPerSecond = "bytes_per_second"
         case ifExists = "if_exists"
         case timeoutMilliseconds = "timeout_ms"
@@ -52,6 +58,8 @@ package struct DownloadParameters: JobParameters {
             "path": .string(
                 description: "path of the downloaded file, such as data:images/a.png", lengthMax: RootedPath.bytesMax),
             "headers": .map(of: .string(), description: "sent with each request"),
+            "secrets": Secrets.schema(for: "headers"),
+            "retry_status": StatusRules.schema,
             "checksum": .string(description: "sha256:, sha512: or md5: and the digest in hexadecimal", lengthMax: 135),
             "size": .integer(description: "expected size in bytes; the job fails if the file has another size", min: 0),
             "bytes_per_second": .integer(
@@ -94,6 +102,8 @@ package struct DownloadParameters: JobParameters {
         if let timeoutMilliseconds, !(1_000...Self.timeoutMillisecondsMax).contains(timeoutMilliseconds) {
             throw InvalidParameters("'timeout_ms' must be from 1000 to \(Self.timeoutMillisecondsMax)")
         }
+        try StatusRules.check(retried: retryStatus)
+        try Secrets.check(secrets, headers: headers)
         try checkHeaders()
     }
 

@@ -3,6 +3,7 @@ import Digests
 import FleetModel
 import FoundationEssentials
 import NetworkClient
+import Outbound
 import RootedFiles
 
 extension NetworkSubsystem {
@@ -16,9 +17,12 @@ extension NetworkSubsystem {
                 return try await metrics.downloading { try await download(parameters, context) }
             } catch {
                 if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
+                // A message can name the host of a redirect, which the server has chosen.
+                let mask = secrets.mask(for: parameters.url)
                 switch error {
                 case let error as FileError: throw JobFailure(error)
-                case let error as CurlError: throw JobFailure(error)
+                case let error as CurlError: throw mask(JobFailure(error))
+                case let failure as JobFailure: throw mask(failure)
                 case let error as NetworkError: throw JobFailure(error)
                 default: throw error
                 }
@@ -27,6 +31,7 @@ extension NetworkSubsystem {
     }
 
     private func download(_ parameters: DownloadParameters, _ context: JobContext) async throws -> DownloadOutput {
+        let headers = try secrets.adding(parameters.secrets, to: parameters.headers, for: parameters.url)
         let target = try parameters.target()
         try roots.checkWritable(target)
         let checks = DownloadChecks(parameters, key: context.key, bytesMax: settings.downloadBytesMax)
@@ -41,7 +46,7 @@ extension NetworkSubsystem {
                 defer { part.close() }
                 // The bandwidth limit counts from here.
                 let begin = ContinuousClock.now
-                let transfer = try DownloadTransfer(self, parameters, context, part)
+                let transfer = try DownloadTransfer(self, parameters, headers: headers, context, part)
                 do {
                     let received = try await transfer.run()
                     let duration = ContinuousClock.now - begin

@@ -1,6 +1,7 @@
 import CurlClient
 import FleetModel
 import NetworkClient
+import Outbound
 
 /// The requests of one attempt. They download the missing part of the file.
 ///
@@ -32,6 +33,8 @@ actor DownloadTransfer {
     private let part: PartialFile
     /// The URL's host, for the fleet's limits.
     private let host: String
+    /// The job's headers, with its secrets.
+    private let headers: [String: String]
     private let checks: DownloadChecks
     private let bandwidth: Bandwidth
     private let deadline: ContinuousClock.Instant
@@ -46,11 +49,13 @@ actor DownloadTransfer {
     static let receiveWindow = 64 << 10
 
     init(
-        _ subsystem: NetworkSubsystem, _ parameters: DownloadParameters, _ context: JobContext, _ part: PartialFile
+        _ subsystem: NetworkSubsystem, _ parameters: DownloadParameters, headers: [String: String],
+        _ context: JobContext, _ part: PartialFile
     ) throws {
         host = try parameters.host()
         self.subsystem = subsystem
         self.parameters = parameters
+        self.headers = headers
         self.context = context
         self.part = part
         checks = DownloadChecks(parameters, key: context.key, bytesMax: subsystem.settings.downloadBytesMax)
@@ -108,13 +113,16 @@ actor DownloadTransfer {
         }
         received.requests += 1
         end = nil
-        var headers = (parameters.headers ?? [:]).sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
+        var headers = headers.sorted { $0.key < $1.key }.map { (name: $0.key, value: $0.value) }
         if state.isResumable, let validator = state.validator {
             headers.append(("Range", "bytes=\(state.offset)-"))
             headers.append(("If-Range", validator.text))
         }
         // The time that is left for the attempt. Waiting for bandwidth counts too.
         let left = max(.milliseconds(1), deadline - .now)
+        // If the connection breaks, the next request asks again for the bytes that the stream has held back.
+        let mask = subsystem.secrets.mask(for: parameters.url)
+        let stream = SecretMask.Stream(mask)
         _ = try await subsystem.curl.perform(
             CurlRequest(
                 url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
@@ -123,10 +131,11 @@ actor DownloadTransfer {
                 tls: CurlTLSOptions(caFile: subsystem.settings.caFile))
         ) { [self] piece in
             switch piece {
-            case .head(let head): try await take(head, asked: state)
-            case .bytes(let bytes): try await take(bytes)
+            case .head(let head): try await take(mask(head), asked: state)
+            case .bytes(let bytes): try await take(stream.pass(bytes))
             }
         }
+        try await take(stream.finish())
         // Did the server send as much as it announced? libcurl checks only Content-Length, not Content-Range.
         guard let end, part.state.offset != end else { return }
         if part.state.offset > end {
@@ -138,10 +147,7 @@ actor DownloadTransfer {
     }
 
     private func take(_ head: CurlHead, asked state: PartialState) async throws {
-        let retryAfter = head.header("Retry-After").flatMap {
-            CurlResponse.retryAfter($0, responseDate: head.header("Date"))
-        }
-        switch DownloadAnswer.judge(head, state, retryAfter: retryAfter) {
+        switch DownloadAnswer.judge(head, state, retried: parameters.retryStatus) {
         case .whole(let validator, let total):
             received.inherited = 0
             received.resumed = 0
@@ -156,7 +162,7 @@ actor DownloadTransfer {
         case .complete: received.resumed = state.offset
         case .mismatch(let reason): throw Mismatch(reason: reason)
         case .failed(let failure):
-            if case .throttled(let pause) = failure.kind { context.limits.close("network.host.\(host)", for: pause) }
+            if let pause = head.hostPause { context.limits.close("network.host.\(host)", for: pause) }
             throw failure
         }
         received.head = head
@@ -168,7 +174,7 @@ actor DownloadTransfer {
 
     private func take(_ bytes: [UInt8]) async throws {
         // Ignore the body of a 416, which is not part of the file.
-        guard let head = received.head, head.status != 416 else { return }
+        guard let head = received.head, head.status != 416, !bytes.isEmpty else { return }
         try checks.check(atLeast: part.state.offset + Int64(bytes.count))
         try await bandwidth.spend(bytes.count)
         try await part.append(bytes)

@@ -1,0 +1,131 @@
+import FleetBroker
+import FleetModel
+import FleetStack
+import FleetTestKit
+import Foundation
+import TestSupport
+import Testing
+import WebTestKit
+
+@Suite("Secrets in a fleet", .timeLimit(.minutes(30)))
+struct SecretTests {
+    private static let value = "hunter2-and-more"
+    private static let stars = String(repeating: "*", count: value.count)
+
+    /// A job, and a text that its record must have. `HOST` is a server that returns the headers that it gets.
+    private static let jobs: [(type: String, payload: String, expected: String)] = [
+        ("api.request.v1", #"{"url":"http://HOST/echo",HEADER}"#, "Bearer \(stars)"),
+        ("api.request.v1", #"{"url":"http://HOST/echo",HEADER,"expected_status":[201]}"#, "Bearer \(stars)"),
+        ("api.request.v1", #"{"url":"http://HOST/echo",HEADER,"file":"data:call","response":"file"}"#, "succeeded"),
+        ("api.batch.v1", #"{"calls":[{"url":"http://HOST/echo",HEADER}]}"#, "Bearer \(stars)"),
+        ("api.request.v1", #"{"url":"http://OTHER/echo",HEADER}"#, "secret.not-allowed"),
+        ("api.request.v1", #"{"url":"http://HOST/echo","secrets":{"A":"{tokem}"}}"#, "secret.unknown"),
+        ("network.download.v1", #"{"url":"http://HOST/echo",HEADER,"path":"data:download"}"#, "succeeded"),
+        ("network.download.v1", #"{"url":"http://OTHER/echo",HEADER,"path":"data:no"}"#, "secret.not-allowed"),
+        ("browser.visit.v1", #"{"url":"http://HOST/echo","page":{HEADER},"want":["text"]}"#, "Bearer \(stars)"),
+        ("browser.visit.v1", #"{"url":"http://HOST/echo","page":{HEADER},"screenshot":{}}"#, "secret.on-page"),
+        ("browser.visit.v1", #"{"url":"http://OTHER/echo","page":{HEADER}}"#, "secret.not-allowed"),
+        ("process.run.v1", #"{"executable":"/usr/bin/env",VARIABLE}"#, "A=Bearer \(stars)"),
+        ("process.run.v1", #"{"executable":"/usr/bin/env",VARIABLE,"output_bytes":16}"#, #""A=Bearer *******""#),
+        ("process.run.v1", #"{"executable":"/usr/bin/env",VARIABLE,"expected_exit":[1]}"#, "A=Bearer \(stars)"),
+        ("process.run.v1", #"{"executable":"/usr/bin/env",VARIABLE,"stdout_file":"data:program"}"#, "succeeded"),
+        ("process.run.v1", #"{"executable":"/usr/bin/sort",VARIABLE}"#, "secret.not-allowed"),
+        // The other host of a redirect does not get the header. It is not bound, so its answer would not be masked.
+        ("api.request.v1", #"{"url":"http://HOST/to?url=http://OTHER/echo",HEADER,"follow_redirects":1}"#, "succeeded"),
+    ]
+
+    @Test("A secret reaches its hosts and programs, and no ledger, log or file")
+    func secrets() async throws {
+        let server = try Program.start(
+            "python3", ["\(packageRoot)/Tests/Subsystems/APISubsystemTests/Resources/server.py"])
+        defer { try? server.signal(SIGKILL) }
+        try #require(await server.awaitOutput(containing: "\n", within: testTimeout))
+        let port = server.capturedOutput.prefix(while: \.isNumber)
+        let directory = FileManager.default.temporaryDirectory.appending(path: "gaia-secrets-\(UUID())").path
+        try FileManager.default.createDirectory(atPath: "\(directory)/data", withIntermediateDirectories: true)
+        defer { try? FileManager.default.removeItem(atPath: directory) }
+        try "\(Self.value)\n".write(toFile: "\(directory)/token", atomically: false, encoding: .utf8)
+        let settings = [
+            "GAIA_WORKER_SECRETS":
+                "token=file:\(directory)/token http://127.0.0.1:\(port), other=env:GAIA_SECRET_A /usr/bin/env",
+            "GAIA_SECRET_A": "hunter2-and-less", "GAIA_FILE_ROOTS": "data=\(directory)/data",
+            "GAIA_API_ALLOW": "localhost,127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
+            "GAIA_BROWSER_ALLOW": "127.0.0.1",
+            "GAIA_PROCESS_EXECUTABLES": "/usr/bin/env,/usr/bin/sort", "GAIA_PROCESS_VARIABLES": "A",
+            "GAIA_LOG_LEVEL": "debug",
+        ]
+        // `gaia web` has the setting too, but not the values.
+        try await HTTPFleet.use(workers: 0, settings: settings.filter { $0.key == "GAIA_WORKER_SECRETS" }) { web in
+            let worker = try await web.programs.serve("worker", "worker", settings)
+            for (number, job) in Self.jobs.enumerated() {
+                let payload = job.payload.replacing("HOST", with: "127.0.0.1:\(port)")
+                    .replacing("OTHER", with: "localhost:\(port)")
+                    .replacing("HEADER", with: #""secrets":{"Authorization":"Bearer {token}"}"#)
+                    .replacing("VARIABLE", with: #""secrets":{"A":"Bearer {other}"}"#)
+                let type = try JobType(validating: job.type)
+                try await web.fleet.enqueue([Job(type: type, key: "k\(number)", payload: Array(payload.utf8))])
+                let record = try await Self.ended("k\(number)", web)
+                #expect(record.contains(job.expected) && !record.contains("hunter2"), "\(record)")
+            }
+            let log = try await web.get("/v1/jobs/process/k11/logs").text
+            #expect(log.contains("A=Bearer \(Self.stars)"), "\(log)")
+            for name in ["call", "download", "program"] {
+                let text = try String(contentsOfFile: "\(directory)/data/\(name)", encoding: .utf8)
+                #expect(text.contains("Bearer \(Self.stars)"), "\(text)")
+            }
+            #expect(!worker.capturedOutput.contains("hunter2"))
+        }
+    }
+
+    @Test("A viewer sees no credential header, and cannot replace one with its mask")
+    func viewers() async throws {
+        let definition = Work.definition(Recorder()) { _, context -> String in
+            _ = try await context.step("sign in") { ["Set-Cookie": "hunter2"] }
+            throw JobFailure(.permanent, code: "no", message: "no")
+        }
+        try await HTTPFleet.use(definitions: [definition]) { web in
+            let payload = #"{"text":"a","headers":{"Authorization":"hunter2"}}"#
+            try await web.fleet.enqueue([
+                Job(type: Work.type, key: "k", payload: Array(payload.utf8)),
+                Job(type: Work.type, key: "dead", payload: Array(payload.dropLast().utf8)),
+            ])
+            #expect(try await Self.ended("k", web).contains("hunter2"))
+            try await eventually("a dead letter") { try await web.fleet.place.ready(in: FleetBroker.deadQueue) == 1 }
+            let admin = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token)
+            let (status, output) = try await Program.run(
+                try Program.gaia,
+                ["cron", "set", "s", "--every", "0 0 29 2 *", "--type", Work.type.name, "--payload", payload],
+                environment: web.programs.environment)
+            try #require(status.isSuccess, "\(output)")
+
+            let token = try await web.addToken("viewer", "view", "operate", "enqueue:*")
+            for path in ["/jobs/test/k", "/jobs/test/k/steps", "/job-records?key=k", "/schedules", "/schedules/s"] {
+                let text = try await web.http.send("GET", "\(web.url)/v1\(path)", authorization: "Bearer \(token)").text
+                #expect(text.contains("(hidden)") && !text.contains("hunter2"), "\(path): \(text)")
+                #expect(try await web.get("/v1\(path)").text.contains("hunter2"), "\(path)")
+            }
+            let viewer = try await admin.signedIn(token)
+            for path in [
+                "/job?id=test/k", "/job?id=test/k&steps=0", "/job.json?id=test/k", "/job.json?id=test/k&step=sign%20in",
+                "/schedules", "/schedules?name=s", "/messages",
+            ] {
+                let text = try await viewer.get(path).text
+                #expect(text.contains("(hidden)") && !text.contains("hunter2"), "\(path): \(text)")
+            }
+            for (body, status) in [(#"{"patch":{"text":"b"}}"#, 403), ("{}", 200)] {
+                let answer = try await web.http.send(
+                    "POST", "\(web.url)/v1/jobs/test/k/replay", body: body, authorization: "Bearer \(token)")
+                #expect(answer.status == status && !answer.text.contains("hunter2"), "\(answer)")
+            }
+            #expect(try await web.fleet.job("k")?.payload.contains("hunter2") == true)
+        }
+    }
+
+    /// Waits for the end of a job, and returns its record as JSON.
+    private static func ended(_ key: String, _ web: HTTPFleet) async throws -> String {
+        try await eventually("the end of \(key)") { () -> String? in
+            guard let record = try await web.fleet.job(key), record.finishedAt != nil else { return nil }
+            return String(decoding: record.document, as: UTF8.self)
+        }
+    }
+}
