@@ -71,6 +71,12 @@ package struct JobExplainer: Sendable {
         switch job.state {
         case .succeeded:
             return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
+        case .discarded where job.attempt == 0 && errors(record).last?["code"] == "expired":
+            return (
+                "discarded",
+                "It expired before a worker started it."
+                    + command(" To run it anyway: gaia dead replay \(record.identity)")
+            )
         case .discarded where job.claimedAt == nil:
             return (
                 "discarded",

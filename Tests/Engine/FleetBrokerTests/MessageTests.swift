@@ -79,7 +79,7 @@ struct JobMessageTests {
     func unknownHeaders() {
         for (name, closest) in [
             ("x-gaia-delay", JobHeader.delay), ("x-gaia-attempts", JobHeader.attemptsMax), ("X-Delay", "x-delay"),
-            ("X-Gaia-Subject", JobHeader.subject), ("x_gaia_run", JobHeader.run), (JobHeader.queue, JobHeader.run),
+            ("X-Gaia-Subject", JobHeader.subject), ("x_gaia_run", JobHeader.run), (JobHeader.queue, JobHeader.group),
         ] {
             let rejected = rejection { $0.properties.headers[name] = .string("1") }
             #expect(rejected?.description == "the header \(name) is unknown; the closest name is \(closest)")
@@ -201,8 +201,8 @@ struct JobMessageTests {
     @Test(
         "The error for an invalid x-gaia header names the header",
         arguments: [
-            (JobHeader.deadline, AMQPValue.int(0)), (JobHeader.deadline, .int(-1)), (JobHeader.deadline, .string("5")),
-            (JobHeader.deadline, .int(.max)), (JobHeader.deadline, .double(5)), (JobHeader.attemptsMax, .int(0)),
+            (JobHeader.deadline, AMQPValue.int(0)), (JobHeader.deadline, .int(-1)), (JobHeader.deadline, .string("5s")),
+            (JobHeader.deadline, .int(.max)), (JobHeader.deadline, .double(5.5)), (JobHeader.attemptsMax, .int(0)),
             (JobHeader.attemptsMax, .int(1_001)), (JobHeader.attemptsMax, .bool(true)), (JobHeader.subject, .int(5)),
             (JobHeader.subject, .string(String(repeating: "x", count: 256))), (JobHeader.subject, .string("a\0")),
         ])

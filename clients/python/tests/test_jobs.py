@@ -222,7 +222,10 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
         last = rig.send("echo", key="last", transaction=connection, after=[kept.id], delay=second / 10)
         unreadable = rig.send("order", {"id": "seventeen"}, transaction=connection)
         past = datetime(2020, 1, 1, tzinfo=UTC)
-        late = [rig.send("echo", key="late", transaction=connection, expires_at=past), rig.send("echo", key="sent", expires_at=past)]
+        late = [
+            rig.send("echo", key="late", transaction=connection, expires_at=past),
+            rig.send("echo", key="sent", expires_at=past),
+        ]
         assert kept.record() is None
         connection.commit()
         with pytest.raises(psycopg.errors.UniqueViolation):
