@@ -159,7 +159,7 @@ let featureTargets: [Target] = [
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("DashboardFeature", feature + ["FleetDoctor"], texts: ["Pages/Assets"]),
-    features.tests("DashboardTests", ["FleetChaos", "WebTestKit"]),
+    features.tests("DashboardTests", ["FleetChaos", "FleetModel", "FleetStore", "WebTestKit"]),
 
     features.library(
         "MemoryFeature", feature + ["APISubsystem", "AddressPolicy", metrics],

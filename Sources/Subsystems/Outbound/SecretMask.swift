@@ -71,16 +71,18 @@ package struct SecretMask: Sendable {
         }
     }
 
+    private static let escapeSets = ["", "%", "\\", "%\\"].map { Array($0.utf8) }
+
     /// Where the secrets end that begin at `start`. An end after the last byte means that more bytes could complete a secret.
     private static func ends(of values: [[UInt8]], in bytes: [UInt8], from start: Int) -> [Int] {
         var ends: [Int] = []
         let first = lower(bytes[start])
         for value in values where first == value[0] || isEscape(first) {
-            // A secret can itself contain `%41` or `\n`, so we also compare without reading escapes.
-            for readsEscapes in [false, true] {
+            // A secret can itself contain `%41` or `\n`, so we compare with and without each kind of escape.
+            for escapes in escapeSets {
                 var position = start
                 let matches = value.allSatisfy { wanted in
-                    let next = byte(in: bytes, at: position, readsEscapes: readsEscapes)
+                    let next = byte(in: bytes, at: position, escapes: escapes)
                     position += next.length
                     return position > bytes.count || lower(next.byte) == wanted
                 }
@@ -91,9 +93,9 @@ package struct SecretMask: Sendable {
     }
 
     /// The byte that is written at a position, and how many bytes it takes there.
-    private static func byte(in bytes: [UInt8], at position: Int, readsEscapes: Bool) -> (byte: UInt8, length: Int) {
+    private static func byte(in bytes: [UInt8], at position: Int, escapes: [UInt8]) -> (byte: UInt8, length: Int) {
         guard position < bytes.count else { return (0, 1) }
-        guard readsEscapes, isEscape(bytes[position]) else { return (bytes[position], 1) }
+        guard escapes.contains(bytes[position]) else { return (bytes[position], 1) }
         let rest = bytes[(position + 1)...]
         let digits: ArraySlice<UInt8>
         let length: Int

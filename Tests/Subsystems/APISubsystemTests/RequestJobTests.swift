@@ -73,13 +73,14 @@ struct RequestParametersTests {
         #expect(
             Set(members.keys) == [
                 "url", "method", "headers", "body", "json", "timeout_ms", "expected_status", "follow_redirects",
-                "response", "file",
+                "response", "file", "secrets", "retry_status",
             ])
         #expect(tree["required"] as? [String] == ["url"])
         #expect(tree["title"] as? String == "api.request.v1")
-        let whole = try RequestParameters(
+        var whole = try RequestParameters(
             url: "http://h", method: "GET", headers: [:], body: "", json: RawJSON("null"), timeoutMilliseconds: 1,
             expectedStatus: [200], followRedirects: 1, response: .file, file: "data:a")
+        (whole.secrets, whole.retryStatus) = ([:], [409])
         let payload = try JSONEncoder().encode(whole)
         let written = try #require(try JSONSerialization.jsonObject(with: payload) as? [String: Any])
         #expect(Set(written.keys) == Set(members.keys), "the encoded members are those of the schema")

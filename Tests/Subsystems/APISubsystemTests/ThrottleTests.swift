@@ -59,7 +59,7 @@ extension ServerTests {
             }
         }
 
-        @Test("An expected status with Retry-After does not stop calls")
+        @Test("Retry-After does not stop calls if its status is expected or below 400")
         func expected() async throws {
             let url = try await WebService.shared.value.url
             let limits = InMemoryLimits()
@@ -67,7 +67,7 @@ extension ServerTests {
                 _ = try await api.call(
                     RequestParameters(url: "\(url)/status/429?after=60", expectedStatus: [429]), context(limits: limits)
                 )
-                _ = try await api.failure(RequestParameters(url: "\(url)/status/404?after=60"), context(limits: limits))
+                _ = try await api.failure(RequestParameters(url: "\(url)/status/302?after=60"), context(limits: limits))
                 _ = try await api.failure(RequestParameters(url: "\(url)/status/503"), context(limits: limits))
                 #expect(limits.closed.isEmpty)
             }

@@ -52,9 +52,10 @@ struct ParameterTests {
         let resolve = ResolveParameters(name: "a", types: ["A"], fresh: true)
         let probe = ProbeParameters(
             host: "a", port: 1, tls: true, serverName: "a", timeoutMilliseconds: 1, require: .nothing)
-        let download = DownloadParameters(
+        var download = DownloadParameters(
             url: "http://h", path: "data:a", headers: [:], checksum: "", size: 1, bytesPerSecond: 1, ifExists: .keep,
             timeoutMilliseconds: 1)
+        (download.secrets, download.retryStatus) = ([:], [409])
         try await NetworkFixture.with { fixture in
             for (type, parameters) in [
                 (ResolveParameters.type, try JSONEncoder().encode(resolve)),
