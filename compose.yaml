@@ -1,34 +1,70 @@
-# A fleet for development: `docker compose up` prints the dashboard's link. See docs/how-to/containers.md.
+# A fleet for development: `docker compose up` prints its addresses. See docs/how-to/containers.md.
 #
 # The passwords are public, and nothing uses TLS. For production, use docker/compose.production.yaml.
 name: gaia-development
 
+x-servers: &servers
+  GAIA_AMQP_URL: amqp://gaia:gaia@rabbitmq/
+  GAIA_DATABASE_URL: postgres://gaia:gaia@postgres/gaia
+  GAIA_FEATURES_OFF: gateway
+
 services:
-  # `gaia up` migrates the schema, and runs a dispatcher, a worker, the HTTP API and the dashboard.
+  # `gaia up` migrates the schema, and runs a dispatcher, the HTTP API and the dashboard.
   fleet:
     image: ${GAIA_IMAGE:-gaia-fleet}
     build: {context: ., dockerfile: docker/Dockerfile}
-    # It prints the address that it listens on. sed replaces that with the published one.
+    # It prints the addresses that it listens on. sed replaces them with the published ones, and adds those of the broker.
     entrypoint: [tini, --, bash, -c]
-    command: ['exec gaia up 2> >(sed -u "s/0.0.0.0:8080/127.0.0.1:${WEB_PORT:-8080}/" >&2)']
+    command:
+      - |
+        exec gaia up 2> >(sed -u >&2 "
+          s/0.0.0.0:8080/127.0.0.1:${WEB_PORT:-8080}/
+          s/0.0.0.0:9464/127.0.0.1:${ADMIN_PORT:-9464}/g
+          /^In a browser/a RabbitMQ's management UI: $$GAIA_PAGES_MANAGEMENT_URL (user gaia, password gaia)
+          /^In another terminal/a \\  export GAIA_AMQP_URL='amqp://gaia:gaia@127.0.0.1:${AMQP_PORT:-5672}/'")
     environment:
-      GAIA_AMQP_URL: amqp://gaia:gaia@rabbitmq/
-      GAIA_DATABASE_URL: postgres://gaia:gaia@postgres/gaia
+      <<: *servers
       GAIA_HTTP_LISTEN: 0.0.0.0:8080
-      GAIA_FEATURES_OFF: gateway
-      GAIA_FILE_ROOTS: data=/srv/files
-    ports: ["127.0.0.1:${WEB_PORT:-8080}:8080"]
-    volumes: [files:/srv/files]
+      GAIA_ADMIN_LISTEN: 0.0.0.0:9464
+      GAIA_ADMIN_TOKEN: gaia-development
+      GAIA_MANAGEMENT_URL: http://rabbitmq:15672
+      GAIA_PAGES_MANAGEMENT_URL: http://127.0.0.1:${MANAGEMENT_PORT:-15672}
+      # The other subsystems are left to the service `worker`.
+      GAIA_WORKER_SUBSYSTEMS: gaia
+    ports: ["127.0.0.1:${WEB_PORT:-8080}:8080", "127.0.0.1:${ADMIN_PORT:-9464}:9464"]
     stop_grace_period: 40s
     depends_on:
       rabbitmq: {condition: service_healthy}
       postgres: {condition: service_healthy}
+
+  # Serves all built-in subsystems. For more workers: docker compose up --scale worker=4
+  worker:
+    image: ${GAIA_BROWSER_IMAGE:-gaia-fleet-browser}
+    build: {context: ., dockerfile: docker/Dockerfile, target: browser}
+    command: [worker]
+    environment:
+      <<: *servers
+      GAIA_FILE_ROOTS: data=/srv/files
+      GAIA_PROCESS_EXECUTABLES: /usr/bin/echo,/usr/bin/false,/usr/bin/seq,/usr/bin/sleep,/usr/bin/tr,/usr/bin/uname
+      # Jobs can reach public addresses and these hosts. Add your own services.
+      GAIA_API_ALLOW: &hosts fleet,rabbitmq
+      GAIA_BROWSER_ALLOW: *hosts
+      GAIA_NETWORK_ALLOW: *hosts
+      GAIA_LOG_LEVEL: notice
+    volumes: [files:/srv/files]
+    # Chromium's sandbox needs namespaces, which Docker's default seccomp profile forbids.
+    security_opt: [seccomp=unconfined]
+    shm_size: 1gb
+    stop_grace_period: 40s
+    depends_on:
+      fleet: {condition: service_healthy}
 
   rabbitmq:
     image: ${RABBITMQ_IMAGE:-docker.io/library/rabbitmq:4.0.9-management}
     # The broker finds its data by its host name.
     hostname: rabbitmq
     environment: {RABBITMQ_DEFAULT_USER: gaia, RABBITMQ_DEFAULT_PASS: gaia}
+    ports: ["127.0.0.1:${AMQP_PORT:-5672}:5672", "127.0.0.1:${MANAGEMENT_PORT:-15672}:15672"]
     volumes: [rabbitmq:/var/lib/rabbitmq]
     healthcheck: {test: [CMD, bash, -c, "</dev/tcp/127.0.0.1/5672"], interval: 2s, retries: 60}
     stop_grace_period: 30s

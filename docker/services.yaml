@@ -74,6 +74,7 @@ services:
       GAIA_ADMIN_LISTEN: 0.0.0.0:9464
       GAIA_ADMIN_TOKEN_FILE: /run/secrets/admin-token
       GAIA_HTTP_LISTEN: 0.0.0.0:8080
+      GAIA_PAGES_MANAGEMENT_URL: https://localhost:${MANAGEMENT_PORT:-15671}
       GAIA_JWT_SECRET_FILE: /run/secrets/jwt-secret
     secrets:
       - admin-token

@@ -104,8 +104,6 @@ class Compose(System):
         for file in files:
             self.add_file(file)
         self.has_browser = wants_browser
-        if self.has_browser:
-            self.add_file("testing/browser.yaml")
         self.ports = [free_port() for _ in range(3)]
         # If the test uses no browsers, do not build their image.
         image = {} if self.has_browser else {"GAIA_BROWSER_IMAGE": os.environ.get("GAIA_IMAGE", "gaia-fleet")}
@@ -116,6 +114,8 @@ class Compose(System):
             "AMQPS_PORT_2": str(self.ports[1]),
             "AMQPS_PORT_3": str(self.ports[2]),
             "MANAGEMENT_PORT": str(free_port()),
+            "AMQP_PORT": str(free_port()),
+            "ADMIN_PORT": str(free_port()),
             "WEB_PORT": str(free_port()),
             "GATEWAY_PORT": str(free_port()),
             "GATEWAY_STATS_PORT": str(free_port()),

@@ -11,7 +11,8 @@ extension FleetConfiguration {
     ///   - kind: the kind of process, such as `worker`.
     ///   - name: the process's name in tables and logs.
     package func admin(
-        _ kind: String, _ name: String, _ registry: MetricsRegistry, _ monitor: HealthMonitor, pages: [AdminPage]
+        _ kind: String, _ name: String, _ registry: MetricsRegistry, _ monitor: HealthMonitor, pages: [AdminPage],
+        onReady: @escaping @Sendable (HTTPAddress) -> Void = { _ in }
     ) throws -> (any Service)? {
         registry.collect(ProcessMetrics.read)
         for (name, help) in MetricCatalogue.help { registry.describe(name, help) }
@@ -30,7 +31,7 @@ extension FleetConfiguration {
         return AdminListener(
             service: AdminService(
                 .init(address: address, tokens: tokens, name: name, kind: kind, version: FleetModel.version), registry,
-                monitor, pages: pages, logger: logger("gaia")))
+                monitor, pages: pages, logger: logger("gaia"), onReady: onReady))
     }
 
     package func address(_ key: String, _ text: String) throws(ConfigurationError) -> HTTPAddress {

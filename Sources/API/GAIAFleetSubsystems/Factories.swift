@@ -24,7 +24,7 @@ extension SubsystemFactory {
                     secrets: try context.secrets(), metrics: context.metrics)
             },
             SubsystemFactory(
-                name: "browser", obstacle: { try $0.browserObstacle() },
+                name: "browser", needs: "the package chromium-headless-shell", obstacle: { try $0.browserObstacle() },
                 describe: { BrowserSubsystem(describing: try $0.settings.settings(BrowserSettings.self)) }
             ) { context in
                 var settings = try context.settings.settings(BrowserSettings.self)
@@ -40,7 +40,7 @@ extension SubsystemFactory {
                 }
             },
             SubsystemFactory(
-                name: "file",
+                name: "file", needs: "the setting file.roots",
                 obstacle: { try $0.settings(FileSettings.self).roots.isEmpty ? "file.roots is not set" : nil }
             ) { FileJobs(definitions: try $0.files().definitions) },
             SubsystemFactory(name: "network") { context in
@@ -56,7 +56,7 @@ extension SubsystemFactory {
                 }
             },
             SubsystemFactory(
-                name: "process",
+                name: "process", needs: "the setting process.executables",
                 obstacle: {
                     try $0.settings(ProcessSettings.self).executables.isEmpty ? "process.executables is not set" : nil
                 }

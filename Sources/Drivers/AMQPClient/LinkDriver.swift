@@ -111,7 +111,10 @@ final class LinkDriver<Role: LinkRole> {
         generation += 1
         try role.open(opened, generation: generation)
         hasServed = true
-        logger.info("connected to the broker", metadata: ["endpoint": "\(endpoint)", "generation": "\(generation)"])
+        // A process has many connections. Only a new one after a loss is news.
+        logger.log(
+            level: generation == 1 ? .debug : .info, "connected to the broker",
+            metadata: ["endpoint": "\(endpoint)", "generation": "\(generation)"])
         onEvent?(.connected(generation: generation, endpoint: endpoint))
         do throws(AMQPError) {
             try stream(opened)

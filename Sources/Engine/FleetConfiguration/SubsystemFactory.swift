@@ -12,6 +12,8 @@ package struct SubsystemFactory: Sendable {
     package typealias Make = @Sendable (Context) throws -> any Subsystem
 
     package let name: String
+    /// What a worker must have to serve it, such as `the setting file.roots`; nil if every worker can.
+    package let needs: String?
     /// Why this machine cannot run the subsystem's jobs, such as a setting without a value; nil if it can.
     package let obstacle: @Sendable (FleetConfiguration) throws -> String?
     private let describe: Make
@@ -19,10 +21,12 @@ package struct SubsystemFactory: Sendable {
 
     /// - Parameter describe: creates the subsystem for commands that only list job types, if `make` needs more than they have.
     package init(
-        name: String, obstacle: @escaping @Sendable (FleetConfiguration) throws -> String? = { _ in nil },
+        name: String, needs: String? = nil,
+        obstacle: @escaping @Sendable (FleetConfiguration) throws -> String? = { _ in nil },
         describe: Make? = nil, make: @escaping Make
     ) {
-        (self.name, self.obstacle, self.describe, self.make) = (name, obstacle, describe ?? make, make)
+        (self.name, self.needs, self.obstacle) = (name, needs, obstacle)
+        (self.describe, self.make) = (describe ?? make, make)
     }
 
     /// What subsystems are created from.
@@ -70,10 +74,11 @@ package struct SubsystemFactory: Sendable {
 }
 
 extension [SubsystemFactory] {
-    /// The factories that `worker.subsystems` names. If it is not set, all that this machine can run.
+    /// The subsystems that a worker with these settings does not serve, each with the reason. A worker serves those that
+    /// `worker.subsystems` names. If that is not set, it serves all that its machine can run.
     ///
     /// - Parameter others: more subsystems that the program can serve, without a factory.
-    package func served(_ settings: FleetConfiguration, others: [String] = []) throws -> [SubsystemFactory] {
+    package func unserved(_ settings: FleetConfiguration, others: [String]) throws -> [String: String] {
         let named = settings.workerSubsystems
         let servable = (map(\.name) + others).sorted()
         for name in named where !servable.contains(name) {
@@ -81,17 +86,21 @@ extension [SubsystemFactory] {
                 .configuration,
                 "worker.subsystems contains '\(name)', but this program only has \(servable.joined(separator: ", "))")
         }
-        return try filter { factory in
-            guard named.isEmpty || named.contains(factory.name) else { return false }
-            guard let obstacle = try factory.obstacle(settings) else { return true }
-            if named.isEmpty {
-                settings.logger("gaia").info("\(factory.name) is not served: \(obstacle)")
-                return false
-            }
-            throw ProcessFailure(
-                .configuration,
-                "worker.subsystems contains '\(factory.name)', which this worker cannot serve: \(obstacle)")
+        var reasons: [String: String] = [:]
+        for name in servable where !named.isEmpty && !named.contains(name) {
+            reasons[name] = "worker.subsystems does not contain \(name)"
         }
+        for factory in self where reasons[factory.name] == nil {
+            guard let obstacle = try factory.obstacle(settings) else { continue }
+            guard named.isEmpty else {
+                throw ProcessFailure(
+                    .configuration,
+                    "worker.subsystems contains '\(factory.name)', which this worker cannot serve: \(obstacle)")
+            }
+            settings.logger("gaia").info("\(factory.name) is not served: \(obstacle)")
+            reasons[factory.name] = obstacle
+        }
+        return reasons
     }
 
     /// Creates the subsystems and what they share. A worker must close them in the returned order.

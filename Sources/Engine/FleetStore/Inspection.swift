@@ -76,18 +76,20 @@ package struct WorkerRecord: Sendable {
     /// By subsystem, sorted by name.
     package let load: [WorkerLoad.Subsystem]
     package let mode: WorkerMode
+    /// The other subsystems of its program, each with the reason why it does not serve it.
+    package let unserved: [String: String]
 
     package init(
         id: Int64, name: String, host: String, processID: Int32, version: String, state: String, subsystems: [String],
         slots: Int, busy: Int, epoch: Int32, leaseMilliseconds: Int64, leaseWholeMilliseconds: Int64, started: Double,
         reported: Double, now: Double, lostSeconds: Double? = nil, load: [WorkerLoad.Subsystem],
-        mode: WorkerMode = .push
+        mode: WorkerMode = .push, unserved: [String: String] = [:]
     ) {
         (self.id, self.name, self.host, self.processID, self.version) = (id, name, host, processID, version)
         (self.state, self.subsystems, self.slots, self.busy, self.epoch) = (state, subsystems, slots, busy, epoch)
         (self.leaseMilliseconds, self.leaseWholeMilliseconds) = (leaseMilliseconds, leaseWholeMilliseconds)
         (self.started, self.reported, self.now) = (started, reported, now)
-        (self.lostSeconds, self.load, self.mode) = (lostSeconds, load, mode)
+        (self.lostSeconds, self.load, self.mode, self.unserved) = (lostSeconds, load, mode, unserved)
     }
 }
 
@@ -166,7 +168,8 @@ extension FleetStore {
     /// The workers that hold a lease, then those whose lease ended in the last hour. At most ``workersMax``.
     package func workers() async throws -> [WorkerRecord] {
         return try await pool.execute(SQL.statusWorkers, [.int64(Int64(Self.workersMax))]).map { row in
-            WorkerRecord(
+            let unserved: String = try row.get("unserved")
+            return WorkerRecord(
                 id: try row.get("id"), name: try row.get("name"), host: try row.get("host"),
                 processID: try row.get("process_id"), version: try row.get("version"), state: try row.get("state"),
                 subsystems: try row.get("subsystems"), slots: Int(try row.get("slots", as: Int32.self)),
@@ -175,7 +178,8 @@ extension FleetStore {
                 started: try row.get("started"), reported: try row.get("reported"), now: try row.get("now"),
                 lostSeconds: try row.get("lost_seconds"),
                 load: try WorkerLoad.subsystems(row.get("load")),
-                mode: WorkerMode(rawValue: try row.get("mode")) ?? .push)
+                mode: WorkerMode(rawValue: try row.get("mode")) ?? .push,
+                unserved: try PayloadCoding.decode([String: String].self, from: Array(unserved.utf8)))
         }
     }
 

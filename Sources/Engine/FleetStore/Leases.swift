@@ -14,11 +14,14 @@ package struct WorkerRegistration: Sendable {
     package let release: String?
     /// A JSON object: the name of each type that it has a handler for, with its schema as a string.
     let types: String
+    /// A JSON object, as ``WorkerRecord/unserved``.
+    let unserved: String
 
     package init(
         name: String, host: String, processID: Int32, subsystems: [String], slots: Int, mode: WorkerMode = .push,
-        release: String? = nil, definitions: [JobDefinition] = []
+        release: String? = nil, definitions: [JobDefinition] = [], unserved: [String: String] = [:]
     ) {
+        self.unserved = JSONValue.object(unserved.mapValues { .string($0) }).text()
         self.release = release
         var schemas: [String: JSONValue] = [:]
         for definition in definitions { schemas[definition.type.name] = .string(JobTypeRecord(definition).schema) }
@@ -170,7 +173,7 @@ extension FleetStore {
             .text(FleetModel.version),
             .textArray(registration.subsystems), .int32(Int32(registration.slots)), .int64(lease.milliseconds),
             .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
-            .bool(hasLock && registration.mode != .remote),
+            .bool(hasLock && registration.mode != .remote), .text(registration.unserved),
         ]
         do {
             let row = try await pool.pipeline([(SQL.registerWorker, values)])[0].only()
@@ -200,6 +203,7 @@ extension FleetStore {
                 .int32(registration.processID),
                 .text(FleetModel.version), .textArray(registration.subsystems), .int32(Int32(registration.slots)),
                 .text(registration.mode.rawValue), registration.releaseValue, .text(registration.types),
+                .text(registration.unserved),
             ])
     }
 

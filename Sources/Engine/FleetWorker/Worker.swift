@@ -212,7 +212,8 @@ public final class Worker: Service {
         WorkerRegistration(
             name: configuration.name, host: configuration.host, processID: configuration.processID,
             subsystems: subsystems, slots: subsystems.reduce(0) { $0 + configuration.slotCount(of: $1) },
-            mode: configuration.mode, release: configuration.release, definitions: reportedDefinitions)
+            mode: configuration.mode, release: configuration.release, definitions: reportedDefinitions,
+            unserved: configuration.unserved)
     }
 
     /// The definitions, without those that take all types of a subsystem.

@@ -31,6 +31,9 @@ package struct WorkerConfiguration: Sendable {
     /// What subsystems have in use, such as browsers, by subsystem. Read and shown in the same way.
     package var holdings: @Sendable () -> [String: String] = { [:] }
 
+    /// The subsystems of the program that this worker does not serve, each with the reason. Shown by `gaia status`.
+    package var unserved: [String: String] = [:]
+
     /// Nil for a worker that runs its jobs.
     package var intake: BacklogIntake?
     var mode: WorkerMode { intake == nil ? .push : .intake }

@@ -8,6 +8,7 @@ import FleetObservability
 import FleetPages
 import FleetStore
 import FleetWeb
+import FleetWorker
 import Foundation
 
 /// The features of a program, and which of them are turned on.
@@ -140,6 +141,11 @@ package struct Features: Sendable {
     /// The subsystems that `gaia worker` can run.
     package var factories: [SubsystemFactory] { (builtIn + on.flatMap(\.subsystems)).sorted { $0.name < $1.name } }
 
+    /// The same, each with what a worker must have to serve it, if anything.
+    package var workerNeeds: [String: String?] {
+        factories.reduce(into: [NoopParameters.type.subsystem: nil]) { $0.updateValue($1.needs, forKey: $1.name) }
+    }
+
     /// The subsystems of this program, sorted. Each has its queues, even if no worker serves it.
     package var subsystems: [String] {
         let others = [NoopParameters.type.subsystem] + on.flatMap(\.jobTypes).map(\.type.subsystem)
@@ -172,15 +178,18 @@ extension FleetConfiguration {
     /// The features of the program that has loaded these settings.
     package var features: Features { program as? Features ?? Features.ofProgram }
 
-    /// Runs `body` with the handlers that `gaia worker` serves with these settings.
+    /// Runs `body` with the configuration and the handlers of `gaia worker`.
     package func withHandlers<Value>(
-        _ metrics: MetricsRegistry, _ body: ([JobDefinition], [any Subsystem]) async throws -> Value
+        _ metrics: MetricsRegistry, name: String? = nil,
+        _ body: (WorkerConfiguration, [JobDefinition], [any Subsystem]) async throws -> Value
     ) async throws -> Value {
         try features.require(subsystems: Array(workerSubsystems))
         let own = NoopParameters.type.subsystem
-        return try await features.factories.served(self, others: [own]).withSubsystems(self, metrics: metrics) {
-            try await body(
-                workerSubsystems.isEmpty || workerSubsystems.contains(own) ? [NoopParameters.definition] : [], $0)
+        let unserved = try features.factories.unserved(self, others: [own])
+        return try await features.factories.filter { unserved[$0.name] == nil }.withSubsystems(self, metrics: metrics) {
+            var configuration = try WorkerConfiguration(self, name: name)
+            (configuration.schemas, configuration.unserved) = (features.schemas, unserved)
+            return try await body(configuration, unserved[own] == nil ? [NoopParameters.definition] : [], $0)
         }
     }
 

@@ -16,13 +16,19 @@ package final class ReadyBanner: Sendable {
 
     package func partIsReady(adding lines: [PrintableText] = []) {
         let (all, missing) = state.withLock { state in
-            // Variables stay together, so that they can be copied at once.
-            let isExport = { (line: PrintableText) in line.description.hasPrefix("  export ") }
-            let end = lines.allSatisfy(isExport) ? state.lines.lastIndex(where: isExport).map { $0 + 1 } : nil
-            state.lines.insert(contentsOf: lines, at: end ?? state.lines.count)
+            state.lines += lines
             state.missing -= 1
             return state
         }
-        if missing == 0 { Terminal.error((all + [last]).joined(separator: "\n")) }
+        guard missing == 0 else { return }
+        // The variables stay together, so that they can be copied at once.
+        let isExport = { (line: PrintableText) in line.description.hasPrefix("  export ") }
+        let variables = ["", "In another terminal:"] + all.filter(isExport)
+        Terminal.error(([""] + all.filter { !isExport($0) } + variables + [last]).joined(separator: "\n"))
+    }
+
+    /// The line that sets a variable in a shell.
+    package static func export(_ name: String, _ value: String) -> PrintableText {
+        "  export \(name)='\(value.replacing("'", with: #"'\''"#))'"
     }
 }

@@ -17,7 +17,7 @@ extension FleetConfiguration {
     package func statusParts() throws -> StatusParts {
         StatusParts(
             try features.on.compactMap { try $0.status(self) }, schemas: features.schemas,
-            topology: features.addedTopology, offSubsystems: features.offSubsystems)
+            topology: features.addedTopology, offSubsystems: features.offSubsystems, workerNeeds: features.workerNeeds)
     }
 
     /// The pages of all features that are on.

@@ -95,6 +95,9 @@ package struct DemoTarget: Sendable {
     private func makeRouter() -> Router<BasicRequestContext> {
         let router = Router()
         router.get("health") { _, _ in "ok\n" }
+        router.get("page") { _, _ in
+            EditedResponse(headers: [.contentType: "text/html"], response: "<title>Hello from the demo</title>")
+        }
         router.get("counts") { [ledger] request, _ in
             CountsAnswer(counts: ledger.counts(withKeys: request.uri.queryParameters["keys"] == "1"))
         }

@@ -160,6 +160,15 @@ package final class Stack: Sendable {
         }
     }
 
+    /// Creates the folder for the files of jobs in a stack's directory, and returns its path.
+    package static func filesFolder(in directory: String) throws -> String {
+        let root = try StateDirectory(directory)
+        try root.claim()
+        let files = try StateDirectory(root.file("files"))
+        try files.claim()
+        return files.path
+    }
+
     /// Starts a stack with default options in this directory.
     package static func up(directory: String) async throws -> Stack { try await up(Options(directory: directory)) }
 

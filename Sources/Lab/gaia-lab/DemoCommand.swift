@@ -22,7 +22,7 @@ struct DemoCommand: AsyncParsableCommand {
             Starts private servers, a dispatcher, two workers, and an HTTP server that is slow and sometimes answers 500 or 429. \
             Publishes jobs that call this server, a tenth of them twice. Halfway it kills one worker with SIGKILL and starts \
             another. At the end it compares the number of effects that the HTTP server counted with the ledger and with the \
-            results received.
+            results received. Then it runs one job of each other subsystem that this machine can serve.
 
             Exits with status 1 if a number is wrong.
             """, subcommands: Features.standard.all.flatMap(\.demos).map { $0.command })
@@ -66,11 +66,9 @@ struct DemoCommand: AsyncParsableCommand {
     }
 
     private func run(_ stack: Stack, _ stages: StageTimes) async throws -> Bool {
-        var environment = stack.environment
+        var environment = stack.environment.merging(try developmentVariables(in: stack.directory)) { $1 }
         // Few slots, so that there are still jobs to do when the worker dies.
         environment["GAIA_WORKER_SLOTS_DEFAULT"] = "10"
-        // The service that the demo calls listens on this machine.
-        environment["GAIA_API_ALLOW"] = "127.0.0.1"
         environment["GAIA_HTTP_LISTEN"] = "127.0.0.1:0"
         // The processes log to files. In the demo's own output only warnings and errors may appear.
         var quiet = environment

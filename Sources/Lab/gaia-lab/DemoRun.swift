@@ -76,10 +76,11 @@ struct DemoRun: Sendable {
                     }
                 }
                 while queue.consumer.currentGeneration == 0 { try await Task.sleep(for: .milliseconds(5)) }
-                try await publish(producer)
+                try await publish(orders(), with: producer)
                 stages.end("\(Terminal.grouped(jobs + jobs / 10)) messages published and confirmed")
                 try await watch(store, subsystem, stages)
-                let isCorrect = try await verify(store, subsystem)
+                var isCorrect = try await verify(store, subsystem)
+                if try await !showOtherSubsystems(store, producer) { isCorrect = false }
                 if keep {
                     try await startPipeline(store)
                     try await stay(dashboard)
@@ -94,7 +95,7 @@ struct DemoRun: Sendable {
 
     private func key(_ number: Int) -> String { "demo-\(number)" }
 
-    private func publish(_ producer: JobProducer) async throws {
+    private func orders() throws -> [Job] {
         var messages: [Job] = []
         for number in 0..<jobs {
             let parameters = RequestParameters(
@@ -105,6 +106,10 @@ struct DemoRun: Sendable {
             // Publish every tenth job again, as a producer does when it did not get the broker's confirm.
             if number % 10 == 9 { messages.append(job) }
         }
+        return messages
+    }
+
+    private func publish(_ messages: [Job], with producer: JobProducer) async throws {
         for (job, outcome) in zip(messages, await producer.enqueue(messages)) where outcome != .queued {
             throw ProcessFailure(.internalError, "job \(job.key) could not be published: \(outcome)")
         }
@@ -192,6 +197,49 @@ struct DemoRun: Sendable {
         return isCorrect
     }
 
+    /// Runs one job of each other subsystem, and prints a part of its output.
+    ///
+    /// - Returns: false if one has failed.
+    private func showOtherSubsystems(_ store: FleetStore, _ producer: JobProducer) async throws -> Bool {
+        let page = "http://127.0.0.1:\(port)/page"
+        let examples: [(type: JobType, payload: String, shown: [String])] = [
+            ("browser.visit.v1", #"{"url": "\#(page)"}"#, ["status", "title"]),
+            ("network.download.v1", #"{"url": "\#(page)", "path": "data:page.html"}"#, ["path", "bytes"]),
+            ("file.read.v1", #"{"path": "data:page.html"}"#, ["content"]),
+            ("process.run.v1", #"{"executable": "/usr/bin/seq", "arguments": ["3"]}"#, ["exit", "stdout"]),
+        ]
+        let workers = try await store.workers().filter { $0.state == "live" }
+        var areGood = true
+        Terminal.print("\nOne job of each other subsystem:")
+        for (type, payload, shown) in examples {
+            let name = type.name.padding(toLength: 21, withPad: " ", startingAt: 0)
+            if let reason = workers.first?.unserved[type.subsystem] {
+                Terminal.print("  \(name)not served: \(reason)")
+                continue
+            }
+            let record = try await finished(Job(type: type, key: "demo", payload: Array(payload.utf8)), store, producer)
+            let output = record.output.map { RawJSON(unchecked: $0) }
+            let parts = shown.compactMap { member in output?[member].map { "\(member) \($0.text)" } }
+            Terminal.print(
+                "  \(name)\(output == nil ? "\(record.state): \(record.errors)" : parts.joined(separator: ", "))")
+            if output == nil { areGood = false }
+        }
+        return areGood
+    }
+
+    private func finished(_ job: Job, _ store: FleetStore, _ producer: JobProducer) async throws -> JobRecord {
+        var job = job
+        job.attemptsMax = 3
+        try await publish([job], with: producer)
+        let deadline = ContinuousClock.now + timeout
+        while ContinuousClock.now < deadline {
+            let record = try await store.job(job.key, subsystem: job.type.subsystem).first
+            if let record, JobState(rawValue: record.state)?.isFinal == true { return record }
+            try await Task.sleep(for: .milliseconds(50))
+        }
+        throw ProcessFailure(.workFailed, "\(job.type) did not end within \(timeout); see the logs in \(fleet.logs)")
+    }
+
     private func targetCounts() async throws -> DemoCounts {
         let curl = CurlMulti(maxConnections: 1, maxConnectionsPerHost: 1, maxInFlight: 1)
         let response: Result<CurlResponse, CurlError>
@@ -244,8 +292,8 @@ struct DemoRun: Sendable {
 
     /// Prints how to reach the fleet and waits for Ctrl-C.
     private func stay(_ dashboard: String) async throws {
-        let exports: PrintableText = stack.environment.sorted { $0.key < $1.key }
-            .map { "  export \($0.key)='\($0.value)'" }.joined(separator: "\n")
+        let variables = stack.environment.merging(try developmentVariables(in: stack.directory)) { $1 }
+        let exports = variables.sorted(by: <).map(ReadyBanner.export).joined(separator: "\n")
         Terminal.error(
             """
 

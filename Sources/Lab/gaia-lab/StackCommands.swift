@@ -117,6 +117,9 @@ struct DevelopCommand: AsyncParsableCommand {
             Starts private servers unless amqp.url and database.url are set, migrates the schema, and runs a dispatcher and a \
             worker until Ctrl-C. Then the servers stop too. Their data, the port and the token are kept for the next start. \
             Servers that were already running are used, and keep running.
+
+            The worker serves all built-in subsystems. Unless you set them otherwise, jobs can use the folder 'files' in the \
+            directory as the root 'data', run a few harmless programs, and reach this machine as well as public addresses.
             """)
 
     @OptionGroup var settings: SettingsOptions
@@ -155,6 +158,20 @@ struct DevelopCommand: AsyncParsableCommand {
                 : "cannot lock \(path): \(String(cString: strerror(errno)))")
     }
 
+    /// - Returns: the fleet's settings, and the lines that give the same to commands and workers in another terminal.
+    private func load(adding servers: [String: String], to given: FleetConfiguration) throws -> (
+        FleetConfiguration, exports: [PrintableText]
+    ) {
+        let environment = ProcessInfo.processInfo.environment
+        let added = try developmentVariables(in: stack.directory, given: given).merging(servers) { $1 }
+        var exports = added.sorted(by: <).map(ReadyBanner.export)
+        let programs = String(try Programs.path("gaia-lab").dropLast("/gaia-lab".count))
+        if environment["PATH"]?.split(separator: ":").contains(programs[...]) != true {
+            exports.append(ReadyBanner.export("PATH", programs) + ":\"$PATH\"")
+        }
+        return (try settings.read(environment.merging(added) { $1 }), exports)
+    }
+
     func run() async throws {
         try await report {
             let given = try settings.load()
@@ -170,9 +187,8 @@ struct DevelopCommand: AsyncParsableCommand {
                         "--directory is for private servers, but amqp.url or database.url names others; "
                             + "remove the option, or unset GAIA_AMQP_URL and GAIA_DATABASE_URL")
                 }
-                return try await given.runAll(saying: [
-                    "Using the servers of amqp.url and database.url. In another terminal:"
-                ])
+                let (loaded, exports) = try load(adding: [:], to: given)
+                return try await loaded.runAll(saying: ["Using the servers of amqp.url and database.url."] + exports)
             }
             let isOurs = try !Stack.status(directory: stack.directory).isRunning
             Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
@@ -180,8 +196,13 @@ struct DevelopCommand: AsyncParsableCommand {
             Progress.shared.clear()
             try lockUntilExit()
             do {
-                let environment = ProcessInfo.processInfo.environment.merging(servers.environment) { $1 }
-                var introduction = try servers.introduction()
+                let (loaded, exports) = try load(adding: servers.environment, to: given)
+                var introduction = exports
+                if let url = servers.broker.managementURL {
+                    introduction.append(
+                        "RabbitMQ's management UI: \(url) (user \(PrivateBroker.user), password \(servers.broker.password))"
+                    )
+                }
                 start.servers = servers.environment
                 if start.access.port == 0 || !Ports.isFree(start.access.port) {
                     if start.access.port != 0 {
@@ -189,7 +210,7 @@ struct DevelopCommand: AsyncParsableCommand {
                     }
                     start.access.port = try Ports(count: 1).numbers[0]
                 }
-                try await settings.read(environment).runAll(saying: introduction, access: start.access) { token in
+                try await loaded.runAll(saying: introduction, access: start.access) { token in
                     start.access.token = token
                     try save(start)
                 }
@@ -199,20 +220,5 @@ struct DevelopCommand: AsyncParsableCommand {
             }
             if isOurs { try await servers.down() }
         }
-    }
-}
-
-extension Stack {
-    /// How to use the servers from another terminal.
-    fileprivate func introduction() throws -> [PrintableText] {
-        var exports: [PrintableText] = environment.sorted { $0.key < $1.key }.map { "  export \($0.key)='\($0.value)'" }
-        let programs = String(try Programs.path("gaia-lab").dropLast("/gaia-lab".count))
-        if ProcessInfo.processInfo.environment["PATH"]?.split(separator: ":").contains(programs[...]) != true {
-            exports.append("  export PATH='\(programs)':\"$PATH\"")
-        }
-        let management = broker.managementURL.map { url -> PrintableText in
-            "RabbitMQ's management UI: \(url) (user \(PrivateBroker.user), password \(broker.password))"
-        }
-        return (management.map { [$0] } ?? []) + ["In another terminal:"] + exports
     }
 }

@@ -28,7 +28,7 @@ struct Deployment: Sendable {
     /// The warnings about what only production needs.
     static let productionFaults: Set<Fault> = [
         .userShared, .permissionWide, .tagWide, .guestPassword, .databaseRoleShared, .databaseRoleWide, .queueUnlimited,
-        .consumerTimeoutTight, .databaseWithoutTLS, .keepaliveSlow,
+        .consumerTimeoutTight, .databaseWithoutTLS, .keepaliveSlow, .programUserShared,
     ]
 
     /// The faults that are not reported.

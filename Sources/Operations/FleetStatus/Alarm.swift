@@ -58,7 +58,7 @@ package struct Alarm: Sendable, Equatable {
     }
 
     /// For a terminal.
-    package var remedy: String { [advice, command].filter { !$0.isEmpty }.joined(separator: ": ") }
+    package var remedy: String { Remedy(advice, command: command).description }
 
     /// The text for a reader from whom some types are hidden.
     package func text(hiding isHidden: (String) -> Bool) -> String {

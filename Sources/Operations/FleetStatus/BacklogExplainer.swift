@@ -97,6 +97,12 @@ extension JobExplainer {
         if let limit = place.limit, place.isServed { return try await limited(limit) }
         if let verdict = try await verdictOfFeature(identity, job) { return verdict }
         guard place.isServed else {
+            let isServed = try await store.workers().contains {
+                $0.state != "gone" && $0.subsystems.contains(identity.subsystem)
+            }
+            if !isServed, try await parts.takers(store)[identity.subsystem] == nil {
+                return ("no-taker", "It is ready in the backlog, but \(try await unserved(identity.subsystem)).")
+            }
             return ("no-taker", "It is ready in the backlog, but no live worker runs \(job.type). Start such a worker.")
         }
         if job.crashes >= 2 {

@@ -15,8 +15,7 @@ package struct LedgerSnapshot: Sendable {
     package var attempts: [String: OutcomeCounts] = [:]
     /// One for each feature that has a ``StatusPart``.
     package var reports: [StatusReport] = []
-    /// See ``StatusParts/offSubsystems``.
-    var offSubsystems: [String: String] = [:]
+    package var parts = StatusParts()
 
     package init(
         overview: FleetOverview, workers: [WorkerRecord], pauses: [PauseRecord] = [], subsystems: Set<String> = []
@@ -33,7 +32,7 @@ package struct LedgerSnapshot: Sendable {
         for total in try await store.historyTotals(lastMinutes: AlarmThresholds.retryMinutes).types {
             attempts[total.type] = total.outcomes
         }
-        offSubsystems = parts.offSubsystems
+        self.parts = parts
         for part in parts.all { reports.append(try await part.report(store, self, isDetailed: isDetailed)) }
     }
 

@@ -31,7 +31,7 @@ package struct JobExplanation: Codable, Sendable {
 /// Says in one sentence what a job waits for, and lists what happened to it.
 package struct JobExplainer: Sendable {
     let store: FleetStore
-    private let parts: StatusParts
+    let parts: StatusParts
     private let hidesMessages: Bool
     /// False for pages, which have links and buttons instead.
     package var namesCommands = true
@@ -363,6 +363,16 @@ package struct JobExplainer: Sendable {
         isUrgent ? FleetBroker.urgentQueue(subsystem) : FleetBroker.jobsQueue(subsystem)
     }
 
+    /// Why no Swift worker takes the jobs of a subsystem, and what to do.
+    func unserved(_ subsystem: String) async throws -> String {
+        let workers = try await store.workers().filter { $0.state != "gone" }
+        if workers.contains(where: { $0.subsystems.contains(subsystem) }) {
+            return "its workers take no jobs now: check their logs"
+        }
+        let remedy = parts.remedy(forUnserved: subsystem, workers)
+        return "no worker serves \(subsystem): \(namesCommands ? remedy.description : remedy.advice)"
+    }
+
     /// The state of a queue. A queue cannot be searched, so this does not say that a job is in it.
     package func queue(_ subsystem: String, isUrgent: Bool) async throws -> Verdict {
         let name = Self.queueName(subsystem, isUrgent)
@@ -376,7 +386,7 @@ package struct JobExplainer: Sendable {
             if takers != nil {
                 return ("no-queue", "There is no queue \(name): start gaia web, or run gaia topology apply.")
             }
-            return ("no-queue", "There is no queue \(name): start a worker for \(subsystem).")
+            return ("no-queue", "There is no queue \(name), and \(try await unserved(subsystem)).")
         }
         let pauses = try await store.pauses()
         if let pause = pauses.first(where: { $0.scope == Pauses.fleet || $0.scope == subsystem }) {
@@ -387,9 +397,8 @@ package struct JobExplainer: Sendable {
         }
         let content = messages == 0 ? "is empty" : "has \(messages) message\(messages == 1 ? "" : "s")"
         guard consumers > 0 else {
-            let remedy =
-                off ?? takers.map { "nothing offers its jobs to \($0): start gaia web" }
-                ?? "no worker consumes from it: start gaia worker"
+            let known = off ?? takers.map { "nothing offers its jobs to \($0): start gaia web" }
+            let remedy = if let known { known } else { try await unserved(subsystem) }
             return ("no-consumer", "\(name) \(content), and \(remedy).")
         }
         let direct =

@@ -7,8 +7,6 @@ package struct ProcessRules {
     private let ledger: LedgerSnapshot?
     private let queues: [BrokerSnapshot.Queue]
 
-    private static let startWorker = "start your own service that handles these jobs, or a worker"
-
     package init(_ ledger: LedgerSnapshot?, _ queues: [BrokerSnapshot.Queue]) {
         (self.ledger, self.queues) = (ledger, queues)
     }
@@ -46,6 +44,10 @@ package struct ProcessRules {
     // MARK: Workers
 
     private var present: [WorkerRecord] { ledger?.present ?? [] }
+
+    private func remedy(forUnserved subsystem: String) -> Remedy {
+        (ledger?.parts ?? StatusParts()).remedy(forUnserved: subsystem, present)
+    }
 
     /// The remaining time of a worker's lease, in seconds.
     private func left(_ worker: WorkerRecord) -> Double { Double(worker.leaseMilliseconds) / 1_000 }
@@ -135,16 +137,19 @@ package struct ProcessRules {
             let name = backlog.subsystem.name
             let (why, remedy) =
                 backlog.workers > 0
-                ? ("no live worker runs \(Format.list(backlog.unservedTypes))", "start a worker of a release that does")
+                ? (
+                    "no live worker runs \(Format.list(backlog.unservedTypes))",
+                    Remedy("start a worker of a release that does")
+                )
                 : (
                     "no worker serves \(name)",
                     backlog.subsystem.isRemote
-                        ? "start gaia web and a pull worker" : Self.startWorker
+                        ? Remedy("start gaia web and a pull worker") : self.remedy(forUnserved: name)
                 )
             // Without any worker, that is the fault.
             return Alarm(
-                .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy,
-                command: remedy == Self.startWorker ? "gaia worker" : "", link: .init("Show the backlog", "/backlog"),
+                .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy.advice,
+                command: remedy.command, link: .init("Show the backlog", "/backlog"),
                 fault: present.allSatisfy(\.isRelay) ? nil : .queueUnserved, place: "backlog \(name)")
         }
     }
@@ -181,7 +186,7 @@ package struct ProcessRules {
                             .bad, "\(queue.name) has \(Format.jobs(ready)), but no dispatcher consumes from it.",
                             "check its log, or start one", command: "gaia dispatcher", link: .checks))
                 }
-            } else if let subsystem, let feature = ledger?.offSubsystems[subsystem] {
+            } else if let subsystem, let feature = ledger?.parts.offSubsystems[subsystem] {
                 if ready > 0 {
                     alarms.append(
                         Alarm(
@@ -209,11 +214,11 @@ package struct ProcessRules {
                 } else if ready > 0 {
                     // Without any worker, that is the fault.
                     let fault: Fault? = present.allSatisfy(\.isRelay) ? nil : .queueUnserved
-                    let jobs = ready == 1 ? "1 job" : "\(Format.count(ready)) jobs"
+                    let remedy = remedy(forUnserved: subsystem)
                     alarms.append(
                         Alarm(
-                            .bad, "\(queue.name) has \(jobs), but no worker serves \(subsystem).",
-                            Self.startWorker, command: "gaia worker", link: .workers,
+                            .bad, "\(queue.name) has \(Format.jobs(ready)), but no worker serves \(subsystem).",
+                            remedy.advice, command: remedy.command, link: .workers,
                             fault: fault, place: place))
                 }
             }

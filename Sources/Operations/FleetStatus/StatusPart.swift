@@ -36,11 +36,14 @@ package struct StatusParts: Sendable {
     package let topology: AMQPTopology
     /// The subsystems of the features that are off, each with the name of its feature.
     let offSubsystems: [String: String]
+    /// The subsystems that `gaia worker` can serve, each with what a worker must have for that, if anything.
+    private let workerNeeds: [String: String?]
 
     package init(
         _ all: [any StatusPart] = [], schemas: [Schema] = [.engine], topology: AMQPTopology = AMQPTopology(),
-        offSubsystems: [String: String] = [:]
+        offSubsystems: [String: String] = [:], workerNeeds: [String: String?] = [:]
     ) {
+        self.workerNeeds = workerNeeds
         (self.all, self.schemas, self.topology, self.offSubsystems) = (all, schemas, topology, offSubsystems)
     }
 
@@ -49,6 +52,33 @@ package struct StatusParts: Sendable {
         for part in all { takers.merge(try await part.takers(store)) { first, _ in first } }
         return takers
     }
+
+    /// What to do if no Swift worker serves a subsystem. It names `gaia worker` only if that command alone helps.
+    package func remedy(forUnserved subsystem: String, _ workers: [WorkerRecord]) -> Remedy {
+        if let feature = offSubsystems[subsystem] {
+            return Remedy("the feature \(feature) is off: remove it from features.off, then restart the processes")
+        }
+        guard let needs = workerNeeds[subsystem] else {
+            return Remedy("start your own service that handles these jobs")
+        }
+        let present = workers.filter { $0.state != "gone" }
+        let reasons = Dictionary(grouping: present) { $0.unserved[subsystem] }.compactMap { reason, workers in
+            reason.map { "on \(Format.list(workers.map(\.name))), \($0)" }
+        }
+        if !reasons.isEmpty {
+            return Remedy("fix a worker and restart it (\(reasons.sorted().prefix(3).joined(separator: "; ")))")
+        }
+        return needs.map { Remedy("start a worker that has \($0)") } ?? Remedy("start a worker", command: "gaia worker")
+    }
+}
+
+/// What to do about a problem: advice in words, and a command if there is one.
+package struct Remedy: CustomStringConvertible {
+    let advice, command: String
+
+    init(_ advice: String, command: String = "") { (self.advice, self.command) = (advice, command) }
+
+    package var description: String { [advice, command].filter { !$0.isEmpty }.joined(separator: ": ") }
 }
 
 /// Why a job is in its state: one word for scripts, and a sentence for people.

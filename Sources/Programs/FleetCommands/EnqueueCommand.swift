@@ -95,7 +95,7 @@ struct EnqueueCommand: AsyncParsableCommand {
             let single = file == nil ? try document() : nil
             let loaded = try settings.load()
             func enqueue(_ sender: any JobSender) async throws -> Bool {
-                if let single { return try await one(single, sender) }
+                if let single { return try await one(single, sender, loaded) }
                 return try await many(file ?? "-", sender)
             }
             let outcome: Bool
@@ -110,10 +110,13 @@ struct EnqueueCommand: AsyncParsableCommand {
 
     // MARK: One
 
-    private func one(_ document: JobDocument, _ sender: any JobSender) async throws -> Bool {
+    private func one(_ document: JobDocument, _ sender: any JobSender, _ settings: FleetConfiguration) async throws
+        -> Bool
+    {
         let job = document.job
         let named = document.with { $0.producer = "gaia enqueue" }
-        let (report, result) = wait ? try await sender.sendAndWait(named) : (try await sender.send([named])[0], nil)
+        let (report, result) =
+            wait ? try await sendAndWait(named, sender, settings) : (try await sender.send([named])[0], nil)
         guard let result else {
             print(job, report)
             return report.isSafe
@@ -123,6 +126,28 @@ struct EnqueueCommand: AsyncParsableCommand {
         Terminal.print(json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
         if !json, result["details_removed"] != nil { Terminal.error("gaia: retention has removed its output") }
         return state == JobState.succeeded.rawValue
+    }
+
+    private func sendAndWait(_ document: JobDocument, _ sender: any JobSender, _ settings: FleetConfiguration)
+        async throws -> (report: EnqueueReport, result: RawJSON?)
+    {
+        // The end of the wait cancels it.
+        async let _ = sayIfUnserved(document.job.type.subsystem, settings)
+        return try await sender.sendAndWait(document)
+    }
+
+    /// After a moment, says what is missing if no worker serves the subsystem.
+    private func sayIfUnserved(_ subsystem: String, _ settings: FleetConfiguration) async {
+        do {
+            try await Task.sleep(for: min(.seconds(2), timeout / 4))
+            let status = try await settings.perform(ShowStatus(quick: true))
+            guard let remedy = status["unserved"]?[subsystem]?.string else { return }
+            Terminal.error("gaia: no worker serves \(subsystem): \(remedy)")
+        } catch {
+            // A producer may have no access to the status. Then we can only say what every worker needs.
+            guard !Task.isCancelled, case let needs?? = settings.features.workerNeeds[subsystem] else { return }
+            Terminal.error("gaia: still waiting; only a worker that has \(needs) serves \(subsystem)")
+        }
     }
 
     private func print(_ job: Job, _ report: EnqueueReport) {

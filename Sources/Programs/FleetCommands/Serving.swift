@@ -32,9 +32,7 @@ struct WorkerCommand: AsyncParsableCommand {
             let loaded = try settings.load()
             let (registry, monitor) = (loaded.metricsRegistry(), HealthMonitor())
             MetricsSystem.bootstrap(registry)
-            try await loaded.withHandlers(registry) { definitions, subsystems in
-                var configuration = try WorkerConfiguration(loaded, name: name)
-                configuration.schemas = loaded.features.schemas
+            try await loaded.withHandlers(registry, name: name) { configuration, definitions, subsystems in
                 let exporter = try loaded.tracing("worker", configuration.name, registry)
                 let start = ProcessStart()
                 let worker = Worker(

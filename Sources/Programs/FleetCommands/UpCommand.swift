@@ -48,7 +48,7 @@ extension FleetConfiguration {
     ///   - introduction: printed when all are ready.
     ///   - keepToken: gets the secret of the admin token.
     package func runAll(
-        saying introduction: [PrintableText] = ["In another terminal:"],
+        saying introduction: [PrintableText] = [],
         access: DevelopmentAccess = DevelopmentAccess(),
         keepToken: (String) throws -> Void = { _ in }
     ) async throws {
@@ -72,7 +72,7 @@ extension FleetConfiguration {
             ? [] : ["The last GAIA_TOKEN is no longer current, so there is a new one."]
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + replaced + introduction,
-            last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 3)
+            last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 5)
         let (registry, monitor) = (metricsRegistry(), HealthMonitor())
         let exporter = try tracing("fleet", configuration.name, registry)
         let (dispatcherStart, webStart, workerStart) = (ProcessStart(), ProcessStart(), ProcessStart())
@@ -90,14 +90,16 @@ extension FleetConfiguration {
             let variables =
                 [("GAIA_URL", url), ("GAIA_TOKEN", token)]
                 + (madeSecret.map { [("GAIA_JWT_SECRET", $0)] } ?? [])
-            let exports: [PrintableText] = variables.map { "  export \($0)='\($1)'" }
+            let exports = variables.map(ReadyBanner.export)
             ready.partIsReady(adding: exports + (hasPage ? ["In a browser: \(url)/#token=\(token)"] : []))
         }
         let fleet = DevelopmentFleet(settings: self, jwt: server.jwt, monitor: monitor, banner: ready)
         var added: [any Service] = []
         for feature in features.on { added += try await feature.services(in: fleet) }
-        try await withHandlers(registry) { definitions, subsystems in
-            let working = try WorkerConfiguration(self)
+        var monitored = self
+        monitored.adminListen = adminListen ?? "0"
+        let needsToken = adminToken != nil || adminTokenFile != nil
+        try await withHandlers(registry) { working, definitions, subsystems in
             let worker = Worker(
                 working, definitions: definitions, subsystems: subsystems, logger: logger, metrics: registry
             ) {
@@ -116,12 +118,29 @@ extension FleetConfiguration {
                 .services()
             services += try FleetProcess("worker", working.name, self, worker.store, workerStart).services()
             let pages = ProfilePages.all(worker: worker, dispatcher: dispatcher)
-            if let admin = try admin("fleet", configuration.name, registry, monitor, pages: pages) {
-                services.append(admin)
+            let admin = try monitored.admin("fleet", configuration.name, registry, monitor, pages: pages) {
+                let (url, note) = ("http://\($0.description)", needsToken ? " (with admin.token)" : "")
+                ready.partIsReady(adding: ["Health and metrics\(note): \(url)/health and \(url)/metrics"])
             }
+            services += [admin, FirstLeader(store: dispatcher.store, banner: ready)].compactMap(\.self)
             // The last service shuts down first.
             services += try web.services + FleetProcess("web", server.name, self, web.store, webStart).services()
             try await serve(services + added, logger: logger)
         }
+    }
+}
+
+/// Holds the banner back until a dispatcher leads. Before that, delayed jobs would not run, and the log is not quiet.
+private struct FirstLeader: Service {
+    let store: FleetStore
+    let banner: ReadyBanner
+
+    func run() async throws {
+        // `try?`: the dispatcher reports the errors of the database, and a shutdown cancels the wait.
+        try? await cancelWhenGracefulShutdown {
+            while (try? await store.leader())?.leads != true { try await Task.sleep(for: .milliseconds(50)) }
+            banner.partIsReady()
+        }
+        try await gracefulShutdown()
     }
 }

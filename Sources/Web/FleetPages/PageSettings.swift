@@ -5,6 +5,7 @@ import FleetWeb
 package struct PageSettings: SettingGroup {
     package var hiddenTypes: [String] = []
     package var traceURL: String?
+    package var managementURL: String?
     var session: Duration = .seconds(12 * 3_600)
     var deviceDays = 90
     /// Without a slash at its end.
@@ -30,6 +31,15 @@ package struct PageSettings: SettingGroup {
         ) { text -> String? in
             guard text.hasPrefix("http://") || text.hasPrefix("https://"), text.contains("TRACE") else {
                 throw InvalidSetting("it must be an HTTP address that contains the word TRACE")
+            }
+            return text
+        },
+        .value(
+            "pages.management_url", \.managementURL, example: "https://rabbitmq.example.org",
+            "Where people open RabbitMQ's management UI. The default is management.url."
+        ) { text -> String? in
+            guard text.wholeMatch(of: #/https?://[^/@]+(/.*)?/#) != nil else {
+                throw InvalidSetting("it must be an HTTP address without a user, such as https://rabbitmq.example.org")
             }
             return text
         },

@@ -35,7 +35,9 @@ struct DashboardTests {
     @Test("An operator uses every page and every action in Chromium")
     func everything() async throws {
         let isFixed = ObservedValue(false)
-        let settings = Self.patient.merging(["GAIA_PAGES_TRACE_URL": "http://traces.test/TRACE"]) { $1 }
+        let settings = Self.patient.merging([
+            "GAIA_PAGES_TRACE_URL": "http://traces.test/TRACE", "GAIA_PAGES_MANAGEMENT_URL": "http://broker.test/",
+        ]) { $1 }
         try await PullFleet.use(settings: settings) { all in
             try await all.fleet.addWorker([Self.definition(isFixed: isFixed), NoopParameters.definition])
             let printed = try await all.gaia("token", "add", "ada", "--role", "operator")
@@ -134,6 +136,7 @@ struct DashboardTests {
     private func overview(_ visitor: Visitor, _ fleet: TestFleet) async throws {
         #expect(try await visitor.value("location.hash + document.cookie") == "")
         try await visitor.sees("worker-2")
+        try await visitor.sees("management UI", in: "[aria-label=Queues]")
         try await visitor.sees("queue", in: "[aria-label=Deployment]")
         // The subscription begins at some time after the page has loaded.
         try await visitor.sees("live", in: "#events-state")

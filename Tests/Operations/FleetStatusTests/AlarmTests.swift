@@ -115,8 +115,9 @@ struct AlarmTests {
         let paused = with(alone) { $0.pauses = [PauseRecord(scope: "api", reason: "a release", since: "")] }
         #expect(paused.map(\.text) == ["api is paused: a release."] && paused[0].remedy == "to resume: gaia resume api")
         let foreign = BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: 1_500, consumers: 0)
-        expect(
-            with(foreign), .bad, "gaia.jobs.browser has 1,500 jobs, but no worker serves browser.", "gaia worker")
+        let unserved = "gaia.jobs.browser has 1,500 jobs, but no worker serves browser."
+        expect(with(foreign), .bad, unserved, "start your own service")
+        expect(with(foreign) { $0.parts = StatusParts(workerNeeds: ["browser": nil]) }, .bad, unserved, "gaia worker")
         #expect(with(BrokerSnapshot.Queue(name: "gaia.jobs.browser", ready: 0, consumers: 0)) == [])
         let missing = BrokerSnapshot.Queue(name: "gaia.jobs.api", ready: nil, consumers: nil)
         expect(with(missing), .bad, "Missing queue: gaia.jobs.api.", "gaia topology apply")

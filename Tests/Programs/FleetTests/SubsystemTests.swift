@@ -113,6 +113,39 @@ struct SubsystemTests {
         try result.get()
     }
 
+    @Test(
+        "status, explain and a waiting enqueue name what is missing to serve a subsystem", arguments: ["fifo", "fair"])
+    func unserved(mode: String) async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            let environment = fleet.place.environment
+            func expect(_ missing: String, for type: String, _ payload: String) async throws {
+                let subsystem = String(type.prefix { $0 != "." })
+                let enqueue = ["enqueue", "--type", type, "--key", "k", "--payload", payload, "--wait", "--timeout=1h"]
+                let waiting = try Program.start(try Program.gaia, enqueue, environment: environment)
+                #expect(
+                    try await waiting.awaitOutput(containing: missing, within: testTimeout), "\(waiting.capturedOutput)"
+                )
+                try waiting.signal(SIGKILL)
+                for command in [["status"], ["job", "explain", "\(subsystem)/k"]] {
+                    try await eventually("'\(missing)' in \(command)") {
+                        try await Program.run(try Program.gaia, command, environment: environment).output.contains(
+                            missing)
+                    }
+                }
+            }
+            try await ProgramGroup.use(environment: environment) { programs in
+                let setMode = try await Program.run(
+                    try Program.gaia, ["subsystem", "set", "file", "--mode", mode], environment: environment)
+                #expect(setMode.status.isSuccess, "\(setMode.output)")
+                let stat = #"{"path": "data:a"}"#
+                try await expect("start a worker that has the setting file.roots", for: "file.stat.v1", stat)
+                _ = try await programs.serve("worker", "one", ["GAIA_BROWSER_EXECUTABLE": "/nowhere"])
+                try await expect("on one, file.roots is not set", for: "file.stat.v1", stat)
+                try await expect("set browser.executable", for: "browser.visit.v1", #"{"url": "http://example.org"}"#)
+            }
+        }
+    }
+
     @Test("gaia status shows a host that a worker does not call because of its circuit breaker")
     func breaker() async throws {
         try await HTTPTarget.use { _ in

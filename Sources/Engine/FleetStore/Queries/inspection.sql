@@ -131,7 +131,7 @@ select subsystem, state, count(*) as jobs from gaia.job group by subsystem, stat
 
 -- name: statusWorkers
 -- The workers that hold a lease, then those whose lease ended in the last hour: $1 at most. Remote workers come last in both.
-select id, name, host, process_id, version, state, subsystems, epoch, mode,
+select id, name, host, process_id, version, state, subsystems, unserved::text as unserved, epoch, mode,
     -- An intake runs no jobs, and a remote worker does not report how many it runs.
     case mode when 'intake' then 0 else slots end as slots,
     case mode when 'intake' then 0 when 'push' then busy

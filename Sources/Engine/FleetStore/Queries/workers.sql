@@ -3,10 +3,11 @@
 -- name: registerWorker
 -- Adds a worker and begins its first epoch.
 -- $1 name, $2 host, $3 process id, $4 version, $5 subsystems, $6 slots, $7 lease in ms, $8 mode, $9 release, $10 types,
--- $11 has_lock
-insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash, has_lock)
+-- $11 has_lock, $12 unserved
+insert into gaia.worker (
+    name, host, process_id, version, subsystems, slots, lease_until, mode, release, types, types_hash, has_lock, unserved)
 values ($1, $2, $3, $4, $5, $6, now() + $7 * interval '1 millisecond', $8, $9, $10::text::jsonb,
-    sha256(convert_to($10::text, 'UTF8')), $11)
+    sha256(convert_to($10::text, 'UTF8')), $11, $12::text::jsonb)
 returning id, epoch;
 
 -- name: renewWorker
@@ -21,11 +22,12 @@ returning epoch;
 -- Adds the row of a running worker again if it is missing: deleted by hand or by retention, or not in a restored backup. It keeps
 -- the last epoch, also if a restored row has an earlier one, so that the next one is higher.
 -- $1 worker, $2 its last epoch, $3 name, $4 host, $5 process id, $6 version, $7 subsystems, $8 slots, $9 mode, $10 release,
--- $11 types
+-- $11 types, $12 unserved
 insert into gaia.worker (
-    id, epoch, name, host, process_id, version, subsystems, slots, state, lease_until, gone_at, mode, release, types, types_hash)
+    id, epoch, name, host, process_id, version, subsystems, slots, state, lease_until, gone_at, mode, release, types, types_hash,
+    unserved)
 values ($1, $2, $3, $4, $5, $6, $7, $8, 'gone', now(), now(), $9, $10, $11::text::jsonb,
-    sha256(convert_to($11::text, 'UTF8')))
+    sha256(convert_to($11::text, 'UTF8')), $12::text::jsonb)
 on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where worker.epoch < excluded.epoch;
 
 -- name: epochOf

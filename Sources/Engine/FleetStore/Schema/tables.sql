@@ -33,6 +33,8 @@ create table gaia.worker (
     process_id integer not null,
     version text not null,
     subsystems text[] not null,
+    -- The other subsystems of its program, each with the reason why it does not serve it: {"file": "file.roots is not set"}.
+    unserved jsonb not null default '{}',
     slots integer not null,
     busy integer not null default 0,
     -- Slots and jobs of each subsystem: {"api": {"slots": 20, "busy": 3, "waiting": 0}}.

@@ -26,9 +26,14 @@ extension DashboardPages {
                 <header><h1>Overview</h1><div>\(if: problems.isEmpty, health)\(leader)</div></header>
                 <div id='alarms'>\(alarms(problems, atMost: Self.alarmsMax))</div>
                 \(lastHour(state))
-                \(HTML.section("Queues", "\(figures(frame))\(queues(frame, state))"))
+                \(HTML.section("Queues", aside: managementLink, "\(figures(frame))\(queues(frame, state))"))
                 <div class='columns' id='now'>\(workers)\(events)</div>\(checks(state, Self.findings(state)))
                 """)
+    }
+
+    private var managementLink: HTML {
+        let url = settings.managementURL ?? dashboard.setup.management?.url
+        return "\(with: url, { "<a href='\($0)' rel='noreferrer'>RabbitMQ's management UI</a>" })"
     }
 
     private func figures(_ frame: FleetFrame) -> HTML {

@@ -86,6 +86,8 @@ package struct StatusView: Codable {
     let backlogs: [BacklogView]
     let jobs: [Jobs]
     let workers: [Worker]
+    /// The subsystems for Swift workers that no worker serves, each with what to do.
+    package let unserved: [String: String]
     let releases: [Release]
     let leader: Leader?
     /// Whether the database is a standby, which cannot tell if there is a leader. Then `leader` is nil.
@@ -160,6 +162,10 @@ package struct StatusView: Codable {
                 processID: $0.processID, subsystems: $0.subsystems, busy: $0.busy, slots: $0.slots, epoch: $0.epoch,
                 leaseMilliseconds: $0.leaseMilliseconds)
         }
+        let served = Set(ledger.present.flatMap(\.subsystems)).union(try await ledger.parts.takers(store).keys)
+        unserved = subsystems.filter { !served.contains($0) }.reduce(into: [:]) {
+            $0[$1] = ledger.parts.remedy(forUnserved: $1, ledger.workers).description
+        }
         standby = ledger.overview.isStandby
         leader = (standby ? nil : leading).map {
             Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
@@ -229,6 +235,9 @@ package struct StatusView: Codable {
                         worker.state == "gone" ? "-" : "\(worker.leaseMilliseconds / 1_000) s", "\(worker.epoch)",
                     ]
                 }))
+        if !unserved.isEmpty {
+            parts.append(Terminal.table(["not served", "to serve it"], unserved.sorted(by: <).map { [$0, $1] }))
+        }
         if !releases.isEmpty {
             parts.append(Terminal.table(["release", "workers", "subsystem", "lacks", "runs"], releaseRows))
         }

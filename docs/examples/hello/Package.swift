@@ -1,0 +1,12 @@
+// swift-tools-version: 6.2
+import PackageDescription
+
+let package = Package(
+    name: "hello",
+    dependencies: [
+        .package(name: "gaia-fleet", path: "../../..")  // the path of your checkout
+    ],
+    targets: [
+        .executableTarget(name: "hello", dependencies: [.product(name: "GAIAFleet", package: "gaia-fleet")])
+    ]
+)
