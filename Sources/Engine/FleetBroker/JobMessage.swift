@@ -42,6 +42,9 @@ package enum JobHeader {
 }
 
 extension AMQPDelivery {
+    /// An older publish time is taken for a mistake, as in `gaia.publish_time`.
+    private static let ageMax: Duration = .seconds(90 * 86_400)
+
     /// The routing key without the prefix of an urgent job or of a job with a group.
     package var routedType: String {
         for prefix in [FleetBroker.urgentPrefix, FleetBroker.orderedPrefix] where routingKey.hasPrefix(prefix) {
@@ -92,7 +95,8 @@ extension AMQPDelivery {
     /// The delay that the headers ask for. It counts from when the ledger stores the job, so a redelivery or a repeat adds nothing.
     ///
     /// - Parameter expiry: the job's. A job that has expired in its queue gets no delay, so that it ends at once and is not refused.
-    package func delay(before expiry: JobExpiry?) throws(Rejection) -> Duration? {
+    ///   Its expiry is then moved far into the past, or the job would start at once if the database's clock is behind.
+    package func delay(before expiry: inout JobExpiry?) throws(Rejection) -> Duration? {
         let longest = JobDocument.delayMax.milliseconds
         let own = try number(JobHeader.delay, 0...longest)
         // The plugin negates its header when it has delayed a message.
@@ -102,8 +106,10 @@ extension AMQPDelivery {
             throw Rejection(
                 .malformed, "the headers \(JobHeader.delay) and \(JobHeader.pluginDelay) differ; send only one")
         }
-        let hasExpired = expiry.map { $0.time <= WallClock.milliseconds } ?? false
-        return delay == 0 || hasExpired ? nil : .milliseconds(delay)
+        if delay == 0 { return nil }
+        guard let time = expiry?.time, time <= WallClock.milliseconds else { return .milliseconds(delay) }
+        expiry = .at(Date(timeIntervalSince1970: 0))
+        return nil
     }
 
     /// The time in the header ``JobHeader/expiresAt``.
@@ -121,11 +127,18 @@ extension AMQPDelivery {
     }
 
     /// The earlier of that time and the property `expiration`. The broker applies the property only while it has the message, and
-    /// does not say how much of it is left.
+    /// does not say how much of it is left. So it counts from the publish time, or from now if that is missing or implausible.
     func jobExpiry() throws(Rejection) -> JobExpiry? {
         let header = try expiry()
         guard let left = properties.expiration.flatMap({ Int64($0) }) else { return header }
-        let property = JobExpiry.after(min(.milliseconds(left), JobDocument.delayMax))
+        let duration = min(.milliseconds(left), JobDocument.delayMax)
+        // The property `timestamp` is rounded down to seconds, and a job must not expire early.
+        let rounding: Int64 = properties.headers[JobHeader.publishedAt] == nil ? 1_000 : 0
+        var property = JobExpiry.after(duration)
+        if let sent = publishedAt.map({ $0 + rounding }), 0...Self.ageMax.milliseconds ~= WallClock.milliseconds - sent
+        {
+            property = .at(Date(timeIntervalSince1970: Double(sent + duration.milliseconds) / 1_000))
+        }
         return header.flatMap { $0.time < property.time ? $0 : nil } ?? property
     }
 

@@ -135,10 +135,10 @@ struct OrderedService: Sendable {
     }
 
     private func entry(_ delivery: AMQPDelivery) throws(Rejection) -> Entry {
-        let job = try Job(delivery, payloadBytesMax: configuration.payloadBytesMax)
+        var job = try Job(delivery, payloadBytesMax: configuration.payloadBytesMax)
         let payload: String
         do { payload = try RawJSON(job.payload).text } catch { throw Rejection(.invalidJSON, error.description) }
-        let delay = try delivery.delay(before: job.expiry)
+        let delay = try delivery.delay(before: &job.expiry)
         return Entry(delivery: delivery, document: JobDocument(job: job, payload: payload, delay: delay))
     }
 

@@ -73,7 +73,7 @@ package final class Arrival: Sendable {
             throw Rejection(.invalidJSON, error.description)
         }
         run = try Self.prepare(job, definition)
-        delay = try delivery.delay(before: job.expiry)
+        delay = try delivery.delay(before: &job.expiry)
         // Only `payload` is needed from here on. Keeping the bytes too would double the memory.
         job.payload = []
         var delivery = delivery

@@ -132,7 +132,7 @@ package final class JobAPI: WebPart {
             jobs, producer: Self.producer, traceparent: call.traceparent, repeats: .answered(newTo: queue))
         for case (.success(let document), let line) in zip(jobs, lines) {
             // A repeat with `reply_to` is published again.
-            let isPublishedAgain = line.status == .duplicate && document.isImmediate && document.job.replyTo != nil
+            let isPublishedAgain = line.status == .duplicate && document.cron == nil && document.job.replyTo != nil
             if line.status == .queued || line.status == .scheduled || isPublishedAgain {
                 context.unfinished.add(document, for: call.caller)
             }

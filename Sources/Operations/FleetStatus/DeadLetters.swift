@@ -79,7 +79,10 @@ extension DeadLetters {
         _ messages: [DeadLetter], _ publisher: AMQPPublisher, _ broker: AMQPSession, _ store: FleetStore
     ) async throws -> [String] {
         let (begin, whole) = (try await store.now(), messages.filter { $0.original != nil })
-        let outcomes = await publisher.publish(whole.compactMap(\.original))
+        var originals = whole.compactMap(\.original)
+        // A replay lifts the expiry, as `gaia.run_again` does for a job in the ledger.
+        for index in originals.indices { originals[index].properties.headers[JobHeader.expiresAt] = nil }
+        let outcomes = await publisher.publish(originals)
         let confirmed = zip(whole, outcomes).filter { $1 == .confirmed }.map(\.0)
         try await store.noteDeadLetters(.replayed(since: begin), of: confirmed.compactMap(\.identity))
         try await remove(confirmed, broker)

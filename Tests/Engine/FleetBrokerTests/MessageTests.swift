@@ -89,11 +89,12 @@ struct JobMessageTests {
 
     @Test("A delay has two names, and can be text")
     func delays() throws {
+        var expiry: JobExpiry?
         func delay(_ own: AMQPValue?, _ plugin: AMQPValue?) throws -> Duration? {
             var message = plain.message()
             message.properties.headers[JobHeader.delay] = own
             message.properties.headers["x-delay"] = plugin
-            return try delivery(message).delay(before: nil)
+            return try delivery(message).delay(before: &expiry)
         }
         for value in [AMQPValue.int(2_000), .string("2000"), .double(2_000), .bytes(Array("2000".utf8))] {
             #expect(
@@ -105,6 +106,10 @@ struct JobMessageTests {
             (.string("nan"), nil),
         ]
         for (own, plugin) in invalid { #expect(throws: Rejection.self) { try delay(own, plugin) } }
+        // It has expired by this clock, so it must have by the database's too.
+        expiry = .after(.seconds(-1))
+        #expect(try delay(.int(2_000), nil) == nil)
+        #expect(expiry?.time == 0)
     }
 
     @Test("An expiry can be a time in any notation, and the properties expiration and priority count too")
@@ -120,6 +125,13 @@ struct JobMessageTests {
         }
         (message.properties.expiration, message.properties.priority) = ("5000", 7)
         #expect(try (job().expiry, job().priority) == (.after(.seconds(5)), 7))
+        message.properties.timestamp = 0
+        #expect(try job().expiry == .after(.seconds(5)))
+        let sent = (WallClock.milliseconds / 1_000 - 60) * 1_000
+        message.properties.timestamp = UInt64(sent / 1_000)
+        #expect(try job().expiry?.time == sent + 6_000)
+        message.properties.headers[JobHeader.publishedAt] = .int(sent + 250)
+        #expect(try job().expiry?.time == sent + 5_250)
         message.properties.headers[JobHeader.priority] = .string("8")
         #expect(throws: Rejection.self) { try job() }
         #expect(rejection { $0.properties.headers[JobHeader.expiresAt] = .int(60_000) }?.reason == .malformed)

@@ -145,6 +145,25 @@ struct BacklogUpkeepTests {
         }
     }
 
+    @Test("A replaced job gets its successor's result and does not expire, and an expired job is not replaced")
+    func expiredDebounce() async throws {
+        try await Leader.with { leader in
+            let (pool, options) = (leader.ledger.pool, "group_name => 'g', debounce => '1 hour'")
+            let expire =
+                "update gaia.job set expires_at = now() where key in ('old', 'late'); select gaia.expire_jobs(9)"
+            try await leader.enqueue("first")
+            try await leader.enqueue("old", "late", options: options)
+            try await leader.stage()
+            try await pool.script(expire)
+            #expect(try await leader.texts("select key from gaia.discarded_job") == ["late"])
+            try await pool.script("select gaia.settle('test', '{late}', null, true)")
+            #expect(try await leader.texts("select key from gaia.job where replaced_by = 'late'") == ["old"])
+            try await leader.enqueue("new", options: options)
+            try await leader.stage()
+            #expect(try await leader.rows == ["first ready", "late behind", "new behind"])
+        }
+    }
+
     @Test("A debounced job starts although a job that it replaces is committed after its quiet time")
     func lateCommit() async throws {
         try await Leader.with { leader in

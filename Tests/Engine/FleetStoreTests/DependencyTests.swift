@@ -65,6 +65,25 @@ struct DependencyTests {
         }
     }
 
+    @Test("An expired job blocks its dependents, and waits for its upstream job again when it is replayed")
+    func expired() async throws {
+        try await Ledger.with { ledger in
+            let attempt = try await ledger.own("a", by: ledger.worker())
+            try await ledger.add("b", after: ["test/a"])
+            try await ledger.add("c", after: ["test/b"])
+            try await ledger.pool.script(
+                "update gaia.job set expires_at = now() where key = 'b'; select gaia.expire_jobs(9)")
+            #expect(try await ledger.reviewed("b") == "discarded")
+            #expect(try await ledger.lines("select state from gaia.dependency order by key") == ["closed", "blocked"])
+            _ = try await ledger.store.replay([(Ledger.identity("b"), nil)])
+            #expect(try await ledger.reviewed("b") == "waiting")
+            _ = try await ledger.complete("a", attempt, .succeed(output: "1"))
+            #expect(try await ledger.reviewed("b") == "due")
+            try await ledger.end("b", .succeed(output: "2"))
+            #expect(try await ledger.reviewed("c") == "due")
+        }
+    }
+
     @Test("A failed or indeterminate upstream job blocks with one event, until it is replayed or resolved")
     func blocked() async throws {
         try await Ledger.with { ledger in

@@ -126,6 +126,7 @@ struct FairModeTests {
             try await fleet.enqueue([job("k", priority: 1)])
             let letter = DeadLetter(try #require(try await fleet.dead(1).first))
             #expect(letter.explanation.contains("gaia subsystem set test --mode fair"))
+            #expect(letter.explanation.contains("property 'priority'; for none, set it to 0"))
             #expect(try await fleet.job("k") == nil)
         }
     }

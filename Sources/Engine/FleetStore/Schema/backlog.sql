@@ -311,14 +311,16 @@ begin
             is_replaceable = false, ready_at = now()
         from seen s
         where b.ctid = s.row_id and s.becomes <> 'deleted'
-          and (s.becomes <> s.state or s.becomes = 'taken' and (s.worker, s.epoch) <> (s.owner, s.owner_epoch))
+          and (s.becomes <> s.state or s.becomes = 'taken' and (s.worker, s.epoch) <> (s.owner, s.owner_epoch)
+            -- It has ended before its turn. Nothing would remove its row if a later job replaced it.
+            or s.finished_at is not null and b.is_replaceable)
     )
     select array_agg(key) filter (where becomes = 'ready' and state = 'taken') as ready,
         array_agg(key) filter (where state = 'taken' and finished_at is not null and not is_published) as unpublished,
         array_agg(group_name) filter (where group_name is not null and becomes in ('deleted', 'behind')) as groups,
         max(token) filter (where group_name is not null and becomes = 'deleted') as token,
-        jsonb_object_agg(turn, key) filter (where turn <> position and state <> 'replaced' and becomes in ('deleted', 'blocked'))
-            as replacing,
+        jsonb_object_agg(turn, key) filter (
+            where turn <> position and state <> 'replaced' and (becomes = 'deleted' or finished_at is not null)) as replacing,
         array_agg(subject) filter (where is_freed) as subjects, array_agg(priority) filter (where is_freed) as priorities,
         array_agg(taken_at) filter (where is_freed) as starts,
         array_agg(least(finished_at, clock_timestamp()) - idle) filter (where is_freed) as ends,

@@ -199,7 +199,8 @@ begin
 end $$;
 
 -- Runs discarded or cancelled jobs again under their own keys, from their first attempts and in this order. The caller has locked them.
--- Their errors and their steps are kept, and `note` is added to the errors. Their ages and their deadlines start again.
+-- Their errors and their steps are kept, and `note` is added to the errors. Their ages and their deadlines start again, and
+-- they no longer expire.
 create or replace function gaia.run_again(subsystems text[], keys text[], note text, the_payload text default null) returns void
 language plpgsql as $$
 declare
@@ -207,7 +208,7 @@ declare
 begin
     update gaia.job
     set token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, replayed_at = now(),
-        due_at = null, deadline_at = null, replaced_by = null,
+        due_at = null, deadline_at = null, expires_at = null, replaced_by = null,
         -- A job from SQL can have been cancelled before its payload was normalised.
         state = case when payload_hash is null and the_payload is null then 'scheduled' else 'queued' end,
         not_before = case when payload_hash is null and the_payload is null then now() end,
@@ -291,6 +292,10 @@ begin
     perform gaia.run_again(array[the_subsystem], array[the_key], concat_ws(
         ', ', 'run again by an operator', case when the_payload is not null then 'with another payload' end,
         'from the step ''' || from_step || ''''), the_payload);
+    -- It can have expired while it waited for other jobs. Such a job is not in the backlog, so this takes no lock of a backlog.
+    if j.claimed_at is null and j.errors -> -1 ->> 'code' = 'expired' and not gaia.is_in_backlog(the_subsystem, the_key) then
+        perform gaia.wait_again(array[the_subsystem], array[the_key]);
+    end if;
     return 'replayed';
 end $$;
 

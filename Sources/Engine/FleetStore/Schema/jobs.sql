@@ -474,16 +474,19 @@ declare
     keys text[];
 begin
     with expired as (
-        update gaia.job
+        update gaia.job j
         set state = 'discarded', token = token + 1, not_before = null, expires_at = null, finished_at = now(),
             -- The payload of a job from SQL is normalised only when the job is due.
             payload_hash = coalesce(payload_hash, sha256(convert_to(payload, 'UTF8'))),
             errors = gaia.with_error(errors, gaia.error_of(subsystem, key, 'expired', 0, null))
         where ctid = any (due) and claimed_at is null and finished_at is null
+          -- A replaced job never starts, and gets the result of its successor.
+          and not exists (
+            select from gaia.backlog b where b.key = j.key and b.subsystem = j.subsystem and b.state || '' = 'replaced' offset 0)
         returning subsystem, key
     )
     select array_agg(subsystem), array_agg(key) into subsystems, keys from expired;
-    -- The others have started or ended in time. They leave the index.
+    -- The others have started, ended or been replaced in time. They leave the index.
     update gaia.job set expires_at = null where ctid = any (due);
     perform gaia.publish_now(subsystem, key) from unnest(subsystems, keys) as n (subsystem, key) order by subsystem, key;
     return cardinality(due);

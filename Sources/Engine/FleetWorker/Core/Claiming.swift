@@ -168,7 +168,8 @@ extension WorkerCore {
                     "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type or payload. "
                         + "This job was not run: publish it again with a new key")
             case .needsFairMode:
-                refuse(arrival, .malformed, arrival.job.modeRefusal)
+                let source = ". A priority can also come from the AMQP property 'priority'; for none, set it to 0"
+                refuse(arrival, .malformed, arrival.job.modeRefusal + (arrival.job.priority == 0 ? "" : source))
             case .expiresInDelay: refuse(arrival, .malformed, JobExpiry.delayRefusal)
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
