@@ -359,7 +359,7 @@ let package = Package(
             "NetworkSubsystemTests",
             [
                 "NetworkSubsystem", "LoadGenerators", "NetworkClient", "FleetModel", "CurlClient", "RootedFiles",
-                "AddressPolicy", "FleetStack", "TestSupport", metrics, metricsTestKit,
+                "Outbound", "AddressPolicy", "FleetStack", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
             "ProcessSubsystemTests",

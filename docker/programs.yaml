@@ -1,10 +1,10 @@
 # Adds a worker for process jobs to compose.production.yaml. It is root, with only the capabilities that it needs to start each
-# program as a separate user. Only root can read its secrets.
+# program as a separate user, and to keep the permissions of the files that it replaces. Only root can read its secrets.
 services:
   programs:
     extends: {file: compose.production.yaml, service: worker}
     user: "0:0"
-    cap_add: [CHOWN, DAC_OVERRIDE, KILL, SETGID, SETUID]
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
     tmpfs: [/tmp, "/run/gaia:mode=0700"]
     environment:
       GAIA_WORKER_SUBSYSTEMS: process

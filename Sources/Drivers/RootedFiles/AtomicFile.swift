@@ -50,13 +50,22 @@ package struct AtomicFile: ~Copyable, Sendable {
         case moved(FilePermissions)
 
         /// - Parameter created: the permissions of the temporary file.
-        fileprivate func permissions(replacing replaced: FilePermissions?, created: FilePermissions) -> FilePermissions
-        {
+        fileprivate func permissions(
+            of path: RootedPath, replacing replaced: FilePermissions?, created: FilePermissions
+        ) throws(FileError) -> FilePermissions {
             var usual = replaced ?? created
             switch self {
             case .usual: break
             case .mode(let mode): usual.mode = mode
-            case .copy(let source): return usual.narrowed(to: source)
+            case .copy(let source):
+                // No mode keeps out the owner, who can change it.
+                if let owner = replaced?.user, !source.isSurelyReadable(by: owner) {
+                    throw FileError(
+                        .denied, "\(path)",
+                        "belongs to the user \(owner), who may be unable to read the source; "
+                            + "to let that user read the copy, give the job a 'mode'")
+                }
+                return usual.narrowed(to: source)
             case .moved(let source): return source.narrowed(to: replaced)
             }
             return usual
@@ -102,7 +111,7 @@ package struct AtomicFile: ~Copyable, Sendable {
     /// Creates the temporary file.
     ///
     /// - Parameter directory: the directory of the target.
-    /// - Throws: ``FileError/Reason/denied`` if the file cannot get the owner that it must have.
+    /// - Throws: ``FileError/Reason/denied`` if the file cannot get the owner that it must have, or that owner must not read it.
     package static func open(
         _ name: String, in directory: consuming RootedDirectory, writer: FileWriter, access: Access = .usual
     ) throws(FileError) -> AtomicFile {
@@ -117,7 +126,7 @@ package struct AtomicFile: ~Copyable, Sendable {
         var temporary = try create(
             temporaryName, in: directory, for: path, mode: replaced == nil ? access.firstMode : 0o600)
         let created = try temporary.permissions()
-        let wanted = access.permissions(replacing: replaced, created: created)
+        let wanted = try access.permissions(of: path, replacing: replaced, created: created)
         if created.mode & ~wanted.mode & 0o040 != 0 {
             // The copy has got another group or ACL than its source. A chmod is too late for those who have opened it already.
             try directory.remove(temporaryName)
@@ -227,7 +236,8 @@ package struct AtomicFile: ~Copyable, Sendable {
     /// Checks the target, and returns the permissions for its successor. They can have changed while the file was written.
     private func permissions(_ placement: Placement) throws(FileError) -> FilePermissions {
         try Self.checkTarget(name, in: directory, placement)
-        return access.permissions(replacing: try directory.permissions(name), created: try temporary.permissions())
+        return try access.permissions(
+            of: path, replacing: try directory.permissions(name), created: try temporary.permissions())
     }
 
     /// - Throws: if no file can be put there. Only a regular file can be replaced, never a link, a directory or a device.

@@ -29,9 +29,14 @@ package struct FilePermissions: Sendable, Equatable {
         for entry in stride(from: 4, to: count, by: 8) where Self.modeTags.contains(acl[entry]) { acl[entry + 2] = 0 }
     }
 
+    private var isReadableByAll: Bool { mode & 0o044 == 0o044 && acl.isEmpty }
+
+    /// Whether a user can read the file, which this process has opened, no matter which groups the user is in.
+    func isSurelyReadable(by reader: UInt32) -> Bool { isReadableByAll || [0, user, geteuid()].contains(reader) }
+
     /// These permissions, without the rights of those who may be unable to read the other file. The owner keeps all rights.
     package func narrowed(to other: FilePermissions?) -> FilePermissions {
-        guard let other, other.mode & 0o044 != 0o044 || !other.acl.isEmpty else { return self }
+        guard let other, !other.isReadableByAll else { return self }
         var narrowed = self
         if group != other.group || acl != other.acl {
             narrowed.mode &= 0o700

@@ -142,8 +142,15 @@ extension MoveParameters {
         guard try directory.status(name)?.inode == source.status.inode else {
             throw FileError(.busy, "\(from)", "was replaced during the move")
         }
-        try source.file.setPermissions(try source.file.permissions().narrowed(to: try target.permissions(newName)))
-        try directory.rename(name, to: target, newName, replacing: when != .absent)
+        let before = try source.file.permissions()
+        try source.file.setPermissions(before.narrowed(to: try target.permissions(newName)))
+        do {
+            try directory.rename(name, to: target, newName, replacing: when != .absent)
+        } catch {
+            // If this fails too, the job still reports why the file was not moved.
+            try? source.file.setPermissions(before)
+            throw error
+        }
         if files.settings.syncs {
             try target.sync()
             try directory.sync()

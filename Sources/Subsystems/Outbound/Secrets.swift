@@ -141,11 +141,11 @@ package struct Secrets: Sendable {
     /// Masks all secrets.
     package var mask: SecretMask { SecretMask(secrets.values.map(\.value)) }
 
-    /// Masks the secrets that are bound to a URL or a program. A host can return a secret that an earlier job has sent, so it does
+    /// Masks the secrets that are bound to the host of a URL. A host can return a secret that an earlier job has sent, so it does
     /// not matter which ones this job names.
-    package func mask(for target: String) -> SecretMask {
+    package func mask(for url: String) -> SecretMask {
         if secrets.isEmpty { return mask }
-        let target = Self.origin(of: target) ?? target
+        let target = Self.origin(of: url) ?? url
         return SecretMask(secrets.values.filter { $0.targets.contains(target) }.map(\.value))
     }
 }

@@ -91,8 +91,8 @@ package struct ProcessSubsystem: Subsystem {
     ) async throws -> RunOutput {
         var command = try await command(parameters, context)
         command.cancellationGrace = settings.cancellationGrace
-        let stdout = try await sink(parameters.stdoutFile, parameters.executable, context)
-        let stderr = try await sink(parameters.stderrFile, parameters.executable, context)
+        let stdout = try await sink(parameters.stdoutFile, context)
+        let stderr = try await sink(parameters.stderrFile, context)
         // A program can read the files of secrets that are not its own, so all are masked. The capture is longer than the limit,
         // because a secret that is cut would not be found.
         let (mask, outputBytes) = (secrets.mask, min(parameters.outputBytes ?? .max, settings.outputBytesMax))
@@ -129,7 +129,7 @@ package struct ProcessSubsystem: Subsystem {
     }
 
     /// Opens the file for an output, if the job asks for one. If it is released before it is finished, no file is left behind.
-    private func sink(_ path: String?, _ executable: String, _ context: JobContext) async throws -> FileSink? {
+    private func sink(_ path: String?, _ context: JobContext) async throws -> FileSink? {
         guard let path else { return nil }
         guard let results else {
             throw JobFailure(
@@ -141,7 +141,7 @@ package struct ProcessSubsystem: Subsystem {
                 type: context.type.name, key: context.key, token: context.token, at: try RootedPath(path),
                 // So that a full disk is detected before the program runs.
                 reserving: ResultFiles.reservedBytes
-            ).filtered(by: secrets.mask(for: executable).filter)
+            ).filtered(by: secrets.mask.filter)
         } catch let error as FileError {
             throw JobFailure(error)
         }

@@ -297,7 +297,7 @@ struct ConfigurationTests {
                 "GAIA_WORKER_DRAIN": "1", "GAIA_COLOUR": "red", "GAIA_LOG_LEVLE": "", "GAIA_AMQP_PORT": "5672",
                 // These are known, although they are not settings.
                 "GAIA_CONFIG": "x", "GAIA_FAULT_POINT": "x", "GAIA_TEST_SECRET": "x", "GAIA_SKIP_PACKAGES": "1",
-                "GAIA_JOB_KEY": "k", "GAIA_WORKER_SLOTS_API": "5",
+                "GAIA_JOB_KEY": "k", "GAIA_WORKER_SLOTS_API": "5", "GAIA_SECRET_BILLING": "x",
                 // Set by Kubernetes for services called gaia and gaia-http.
                 "GAIA_SERVICE_HOST": "10.0.0.1", "GAIA_HTTP_SERVICE_PORT_WEB": "80", "GAIA_PORT": "tcp://10.0.0.1:80",
                 "GAIA_HTTP_PORT_80_TCP_ADDR": "10.0.0.1", "PATH": "/bin",

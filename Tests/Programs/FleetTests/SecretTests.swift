@@ -32,6 +32,12 @@ struct SecretTests {
         ("process.run.v1", #"{"executable":"/usr/bin/sort",VARIABLE}"#, "secret.not-allowed"),
         // The other host of a redirect does not get the header. It is not bound, so its answer would not be masked.
         ("api.request.v1", #"{"url":"http://HOST/to?url=http://OTHER/echo",HEADER,"follow_redirects":1}"#, "succeeded"),
+        // A program prints a secret that is not bound to it.
+        (
+            "process.run.v1",
+            #"{"executable":"/usr/bin/env","arguments":["printf","Bearer hunter%s-and-more","2"],"stdout_file":"data:unbound"}"#,
+            "succeeded"
+        ),
     ]
 
     @Test("A secret reaches its hosts and programs, and no ledger, log or file")
@@ -69,7 +75,7 @@ struct SecretTests {
             }
             let log = try await web.get("/v1/jobs/process/k11/logs").text
             #expect(log.contains("A=Bearer \(Self.stars)"), "\(log)")
-            for name in ["call", "download", "program"] {
+            for name in ["call", "download", "program", "unbound"] {
                 let text = try String(contentsOfFile: "\(directory)/data/\(name)", encoding: .utf8)
                 #expect(text.contains("Bearer \(Self.stars)"), "\(text)")
             }

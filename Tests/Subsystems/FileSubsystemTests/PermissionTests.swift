@@ -15,6 +15,7 @@ struct PermissionTests {
         /// The owner, group and mode of `b`, and the named users of its ACL.
         let after: String
         var mode: String?
+        var failure: String?
 
         var testDescription: String { "\(job) after \(before)" }
     }
@@ -30,7 +31,10 @@ struct PermissionTests {
         Case(job: "copy", before: "chmod 640 a; chgrp 8 a", after: "0:0 600"),
         Case(job: "copy", before: "chmod 600 a; setfacl -m u:9:r a", after: "0:0 600"),
         Case(job: "copy", before: "chmod 644 a; chgrp 8 .; chmod g+s .", after: "0:8 640"),
-        Case(job: "copy", before: "chmod 600 a; touch b; chown 7 b; chmod 644 b", after: "7:0 600"),
+        Case(job: "copy", before: "touch b; chown 7 a b; chmod 600 a; chmod 644 b", after: "7:0 600"),
+        Case(job: "copy", before: "touch b; chown 7 b; chmod 644 a b", after: "7:0 644"),
+        Case(job: "copy", before: "touch b; chown 7 b; chmod 600 a b", after: "7:0 600", failure: "file.denied"),
+        Case(job: "copy", before: "touch b; chown 7 b; chmod 600 a b", after: "7:0 600", mode: "0600"),
         Case(job: "copy", before: "chmod 600 a", after: "0:0 644", mode: "0644"),
         Case(job: "move", before: "chown 7:8 a; chmod 644 a", after: "7:8 644"),
         Case(job: "move", before: "chmod 644 a; touch b; chmod 600 b", after: "0:0 600"),
@@ -61,7 +65,7 @@ struct PermissionTests {
             let readable = try shell("find . -name '.gaia-*' -perm /077")
             #expect(readable.isEmpty, "the temporary file must be private too")
         }
-        #expect(failure == nil)
+        #expect(failure == test.failure)
         let after = try shell("stat -c '%u:%g %a' b; getfacl -nsc b | grep -E '^(user:[0-9]|group:)' || true")
         #expect(after == test.after)
     }

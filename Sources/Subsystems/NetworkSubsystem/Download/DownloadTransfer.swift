@@ -39,7 +39,7 @@ actor DownloadTransfer {
     private let bandwidth: Bandwidth
     private let deadline: ContinuousClock.Instant
     private var received = Received()
-    /// Where the current response ends in the file, if its head says so.
+    /// Where the current response must end to complete the file, if that is known.
     private var end: Int64?
 
     /// If an attempt times out after at least this many new bytes, it does not count as an attempt.
@@ -135,7 +135,9 @@ actor DownloadTransfer {
             case .bytes(let bytes): try await take(stream.pass(bytes))
             }
         }
-        try await take(stream.finish())
+        // A response that is too short can end inside a secret. The next request would then add the rest of it, unmasked.
+        let held = stream.finish()
+        if part.state.offset + Int64(held.count) >= (end ?? 0) { try await take(held) }
         // Did the server send as much as it announced? libcurl checks only Content-Length, not Content-Range.
         guard let end, part.state.offset != end else { return }
         if part.state.offset > end {
@@ -156,7 +158,7 @@ actor DownloadTransfer {
             end = total
         case .rest(let last, let total):
             received.resumed = state.offset
-            end = last
+            end = total ?? last
             subsystem.metrics.downloadResumed()
             try announce(total)
         case .complete: received.resumed = state.offset
