@@ -23,6 +23,8 @@ package enum AddressKind: String, Sendable, CaseIterable {
     case transition
     /// Anything else that is not routed.
     case reserved
+    /// The host and port of the outbound proxy. No setting allows it.
+    case proxy
 }
 
 extension IPAddress {

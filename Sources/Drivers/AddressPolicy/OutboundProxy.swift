@@ -11,6 +11,10 @@ package struct OutboundProxy: Sendable, Hashable, CustomStringConvertible {
     /// How long to wait for the addresses of a target. In a network with a proxy, name servers may never answer for public names.
     package static let lookupTimeout = Duration.seconds(2)
 
+    /// What to tell a job whose URL names the proxy.
+    package static let adviceForItself =
+        "jobs cannot call the proxy itself (proxy.url); use the URL of the server that you want to reach"
+
     /// - Parameters:
     ///   - credentials: `user:password` in Base64.
     ///   - direct: addresses, ranges and domains that are reached without the proxy. As in `no_proxy`, a domain can begin with a
@@ -68,7 +72,7 @@ extension AddressPolicy {
         guard let proxy else { return .direct }
         let (name, literal) = (Self.normal(host), IPAddress(host))
         let addresses = literal.map { [$0] } ?? addresses
-        if proxy.isTarget(name, port, addresses) { return .refused(.private) }
+        if proxy.isTarget(name, port, addresses) { return .refused(.proxy) }
         if proxy.isDirect(name, addresses) { return .direct }
         for address in addresses {
             if case .refused(let kind) = judge(address, host: host) { return .refused(kind) }

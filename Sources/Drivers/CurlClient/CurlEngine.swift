@@ -210,6 +210,10 @@ final class CurlEngine {
             switch route {
             case .direct: try start(transfer, .direct, monotonicNow())
             case .proxy(let proxy): try start(transfer, .proxy(proxy), monotonicNow())
+            case .refused(.proxy):
+                var error = CurlError(.addressRefused, "\(transfer.hop.url.origin): \(OutboundProxy.adviceForItself)")
+                error.isAimedAtProxy = true
+                throw error
             case .refused(let kind):
                 throw CurlError(
                     .addressRefused,

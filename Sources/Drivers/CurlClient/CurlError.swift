@@ -48,6 +48,8 @@ package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
     package var message: String
     /// Whether a server may have received the request, or an earlier hop of it. If `false`, repeating is safe for any method.
     package var mayHaveBeenSent: Bool
+    /// Whether the URL was refused because it names the proxy. Allowing its address does not help then.
+    package var isAimedAtProxy = false
 
     package init(_ kind: Kind, code: Int = 0, mayHaveBeenSent: Bool = false, _ message: String) {
         self.kind = kind

@@ -1,4 +1,5 @@
 internal import CCurl
+internal import Glibc
 
 /// A checked URL. It is parsed by libcurl's own parser. Two different parsers always disagree on some string, so a check with
 /// another parser could be bypassed.
@@ -9,7 +10,7 @@ package struct CurlURL: Sendable, Equatable {
     package let publicText: String
     /// `https://host:443`, in lower case and always with a port. Limits and redirect rules compare it.
     package let origin: String
-    /// Lower case, without the brackets of an IPv6 address.
+    /// Lower case and ASCII (`xn--`), without the brackets of an IPv6 address.
     package let host: String
     package let port: UInt16
     /// Host and port, such as `host:443`.
@@ -65,6 +66,7 @@ package struct CurlURL: Sendable, Equatable {
                 "\(what) has a protocol that this request does not allow\(known.contains(scheme) ? ": \(scheme)" : "")"
             )
         }
+        try handle.encodeHost(what: what)
         guard let host = handle.part(CURLUPART_HOST), !host.isEmpty else {
             throw CurlError(.badURL, "\(what) has no host")
         }
@@ -110,6 +112,24 @@ private struct URLHandle: ~Copyable {
         guard code == CURLUE_OK else {
             throw CurlError(.badURL, "\(what) is invalid: \(String(cString: curl_url_strerror(code)))")
         }
+    }
+
+    /// Replaces an international host name with its ASCII form (Punycode).
+    func encodeHost(what: String) throws(CurlError) {
+        guard part(CURLUPART_HOST)?.utf8.contains(where: { $0 > 0x7f }) == true else { return }
+        // libcurl reads the name in the encoding of the thread's locale, which is ASCII by default.
+        guard let utf8 = newlocale(1 << LC_CTYPE, "C.UTF-8", nil) else {
+            throw CurlError(.badURL, "\(what) needs the locale C.UTF-8; write its host in the 'xn--' form")
+        }
+        let previous = uselocale(utf8)
+        defer {
+            uselocale(previous)
+            freelocale(utf8)
+        }
+        // Some characters become `%`, `/` or `@`. Setting the host refuses all of them but `%`.
+        guard let host = part(CURLUPART_HOST, flags: UInt32(CURLU_PUNYCODE)), !host.contains("%"),
+            curl_url_set(raw, CURLUPART_HOST, host, 0) == CURLUE_OK
+        else { throw CurlError(.badURL, "\(what) has an invalid international host name") }
     }
 
     /// Removes the credentials from the handle, so call it last.

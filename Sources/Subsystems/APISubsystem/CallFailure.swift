@@ -9,7 +9,7 @@ extension JobFailure {
         case .cancelled: self.init(CancellationError())
         case .closed:
             self.init(.transient, code: error.kind.code, message: "the worker stopped during the call")
-        case .addressRefused:
+        case .addressRefused where !error.isAimedAtProxy:
             self.init(
                 .permanent, code: error.kind.code,
                 message: "\(error.message); if jobs should reach it, add it to api.allow")

@@ -30,7 +30,8 @@ package final class BrowserTab: Sendable {
     private let state = Mutex(State())
 
     static let dialogsMax = 100
-    private static let dialogCharactersMax = 1_000
+    /// Far more than jobs report, because they must find a whole secret to mask it.
+    private static let dialogCharactersMax = 10_000
 
     /// Schemes that jobs cannot open. Chromium already keeps scripts of web pages from opening them; this list is for navigation
     /// over the DevTools protocol.

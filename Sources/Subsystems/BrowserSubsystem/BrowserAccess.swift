@@ -90,7 +90,7 @@ struct BrowserAccess: Sendable {
         _ body: (OpenPage, LazyExchangeDirectory, Deadline) async throws -> Value
     ) async throws -> (Value, PageReport) {
         let deadline = Deadline(in: use.limit)
-        let page = OpenPage(tab, countsConsoleErrors: use.countsConsoleErrors)
+        let page = OpenPage(tab, countsConsoleErrors: use.countsConsoleErrors, mask: writer.mask)
         defer { page.watch.end() }
         // Denied downloads are cancelled by the browser. They are only counted, so there is no limit.
         let isSaved = use.options.downloads == .save
@@ -130,7 +130,7 @@ struct BrowserAccess: Sendable {
         var report = PageReport()
         report.dialogs = tab.dialogs.prefix(PageReport.dialogsMax).map { dialog in
             PageReport.Dialog(
-                type: dialog.type, message: String(dialog.message.prefix(PageReport.textCharactersMax)),
+                type: dialog.type, message: page.watch.mask.prefix(PageReport.textCharactersMax, of: dialog.message),
                 accepted: dialog.type == "beforeunload" || use.options.dialogs == .accept)
         }
         report.dialogsTotal = tab.dialogCount
@@ -182,7 +182,7 @@ struct BrowserAccess: Sendable {
     /// A secret cannot be masked in a picture, so a page that shows one is not captured.
     private func refuseSecret(on page: OpenPage, _ options: PageOptions, _ deadline: Deadline) async throws {
         guard options.secrets != nil else { return }
-        let text = try await page.evaluate("document.documentElement.innerText", in: page.top, deadline)
+        let text = try await page.call("capturedText", [], in: page.top, as: String.self, deadline)
         guard secrets.mask(text) != text else { return }
         throw JobFailure(
             .permanent, code: "secret.on-page",

@@ -1,7 +1,9 @@
+import AddressPolicy
 import BrowserPool
 import DevTools
 import EgressProxy
 import FleetModel
+import Outbound
 import RootedFiles
 
 /// Failures of browser jobs that are caused by the browser or the page.
@@ -19,8 +21,8 @@ enum BrowserFailure {
     /// The failure of a script or expression that threw an exception.
     ///
     /// - Parameter words: the exception's message and stack trace. Only the first line is used.
-    static func exception(_ words: String) -> JobFailure {
-        let first = words.prefix { !$0.isNewline }.prefix(PageReport.textCharactersMax)
+    static func exception(_ words: String, _ mask: SecretMask) -> JobFailure {
+        let first = mask.prefix(PageReport.textCharactersMax, of: words).prefix { !$0.isNewline }
         return JobFailure(.permanent, code: "browser.exception", message: "the JavaScript threw an exception: \(first)")
     }
 
@@ -73,6 +75,9 @@ extension BrowserFailure {
     private static func connection(_ failure: EgressFailure) -> JobFailure {
         let host = failure.host.prefix(253)
         return switch failure.reason {
+        case .refused(.proxy):
+            JobFailure(
+                .permanent, code: "browser.refused-address", message: "\(host): \(OutboundProxy.adviceForItself)")
         case .refused(let kind):
             JobFailure(
                 .permanent, code: "browser.refused-address",

@@ -30,7 +30,16 @@ extension OpenPage {
     /// - Parameter inlineUnits: the longest text to return directly, in UTF-16 units.
     func collect(_ wants: Set<VisitParameters.Want>, inlineUnits: Int, _ deadline: Deadline) async throws -> Snapshot {
         let flags = Dictionary(uniqueKeysWithValues: wants.map { ($0.rawValue, true) })
-        return try await call("collect", [.flags(flags), .integer(inlineUnits)], in: top, as: Snapshot.self, deadline)
+        let (mask, urlUnits, textUnits) = (watch.mask, 2_000, 200)
+        // The page returns more of each link than we keep, so that the mask finds a secret that begins before the cut.
+        let limits = [inlineUnits, urlUnits + mask.bytesMax, textUnits + mask.bytesMax]
+        var snapshot = try await call(
+            "collect", [.flags(flags)] + limits.map { .integer($0) }, in: top, as: Snapshot.self, deadline)
+        let links = (snapshot.links?.list ?? []).map {
+            PageLink(url: mask.prefix(urlUnits, of: $0.url), text: mask.prefix(textUnits, of: $0.text))
+        }
+        snapshot.links?.list = links
+        return snapshot
     }
 
     private struct Slice: Decodable {

@@ -72,8 +72,8 @@ final class DownloadWatch: Sendable {
             guard state.files.count < Self.filesMax else { return false }
             state.files.append(
                 File(
-                    id: event.guid, name: String(event.suggestedFilename.prefix(200)),
-                    url: String(event.url.prefix(2_000))))
+                    id: event.guid, name: watch.mask.prefix(200, of: event.suggestedFilename),
+                    url: watch.mask.prefix(2_000, of: event.url)))
             return state.files.count <= limits.files
         }
         if !isTaken { cancel(event.guid) }

@@ -2,6 +2,7 @@ import BrowserPool
 import DevTools
 import EgressProxy
 import FleetModel
+import Outbound
 import Synchronization
 
 /// The page in a job's tab.
@@ -24,10 +25,10 @@ struct OpenPage: Sendable {
     }
 
     /// - Parameter countsConsoleErrors: whether to keep console errors for the report.
-    init(_ tab: BrowserTab, countsConsoleErrors: Bool) {
+    init(_ tab: BrowserTab, countsConsoleErrors: Bool, mask: SecretMask) {
         self.tab = tab
         watch = PageWatch(
-            tab.session, PageState(mainFrame: tab.targetID, countsConsoleErrors: countsConsoleErrors))
+            tab.session, PageState(mainFrame: tab.targetID, countsConsoleErrors: countsConsoleErrors), mask)
     }
 
     var session: DevToolsSession { tab.session }
@@ -120,7 +121,7 @@ struct OpenPage: Sendable {
     func evaluate(_ expression: String, in frame: Frame, _ deadline: Deadline) async throws -> String {
         let context = frame.id == mainFrame ? nil : try await ownWorld(of: frame, deadline)
         let answer = try await send(Runtime.Evaluate(expression, userGesture: true, contextId: context), deadline)
-        if let exception = answer.exception { throw BrowserFailure.exception(exception.message) }
+        if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
         return answer.value?.text ?? "null"
     }
 
@@ -167,7 +168,7 @@ struct OpenPage: Sendable {
                 }
                 let answer = try await send(
                     CallPageScript(function, of: world, arguments, returnByValue: returnsValue), deadline)
-                if let exception = answer.exception { throw BrowserFailure.exception(exception.message) }
+                if let exception = answer.exception { throw BrowserFailure.exception(exception.message, watch.mask) }
                 return answer
             } catch let error as DevToolsError where error.isStale {
                 worlds.forget(frame.id)

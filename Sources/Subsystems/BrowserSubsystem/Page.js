@@ -226,7 +226,8 @@
     describe(element) {
         if (!element) return 'nothing';
         const name = element.id ? '#' + element.id : [...element.classList].slice(0, 2).map(name => '.' + name).join('');
-        return (element.localName + name).slice(0, 80);
+        // A long name is left out. If it were cut, a secret in it could not be masked.
+        return element.localName.slice(0, 40) + (name.length <= 80 ? name : '');
     },
 
     focus(selector) {
@@ -280,13 +281,13 @@
     kept: {},
 
     // want: what to return: {text, html, links, timings}. inline: the longest text to return directly, in UTF-16 units. Longer
-    // texts are kept here, to be fetched with slice().
-    collect(want, inline) {
+    // texts are kept here, to be fetched with slice(). urlUnits, textUnits: where to cut the URL and the text of a link.
+    collect(want, inline, urlUnits, textUnits) {
         const navigation = performance.getEntriesByType('navigation')[0];
         const page = { url: location.href, title: document.title.toWellFormed(), status: navigation?.responseStatus ?? 0 };
         if (want.text) page.text = this.keep('text', document.body ? this.text(document.body) : '', inline);
         if (want.html) page.html = this.keep('html', this.markup(), inline);
-        if (want.links) page.links = this.links();
+        if (want.links) page.links = this.links(urlUnits, textUnits);
         if (want.timings && navigation) page.timings = {
             response_ms: navigation.responseStart,
             dom_content_loaded_ms: navigation.domContentLoadedEventEnd,
@@ -371,6 +372,23 @@
         for (const piece of text.split(/([ \t\r]+|\n)/)) if (piece) pieces.push(/^[ \t\r]/.test(piece) ? null : piece);
     },
 
+    // The text that a screenshot can show, including the values of fields, and frames of the same origin.
+    capturedText() {
+        const texts = [document.documentElement ? this.text(document.documentElement) : ''];
+        // text() does not work in a frame, because its nodes are instances of that frame's classes.
+        const search = root => {
+            if (root.ownerDocument !== document && root !== document) texts.push(root.documentElement?.innerText ?? root.textContent);
+            for (const one of root.querySelectorAll('*')) {
+                const isField = one.matches('input:not([type=password]), textarea');
+                if (isField && one.checkVisibility()) texts.push(one.value, one.placeholder);
+                const inner = one.shadowRoot ?? (one.matches('iframe, frame, object') ? one.contentDocument : null);
+                if (inner) search(inner);
+            }
+        };
+        search(document);
+        return texts.join('\n').toWellFormed();
+    },
+
     // Open shadow roots appear as <template shadowrootmode="open">.
     markup() {
         const type = document.doctype ? new XMLSerializer().serializeToString(document.doctype) + '\n' : '';
@@ -395,11 +413,11 @@
     },
 
     // The first thousand links, and the total number.
-    links() {
+    links(urlUnits, textUnits) {
         const links = this.elements(document).filter(one => one instanceof HTMLElement && one.matches('a[href], area[href]'));
         const list = links.slice(0, 1000).map(link => ({
-            url: link.href.slice(0, 2000).toWellFormed(),
-            text: this.text(link).trim().slice(0, 200).toWellFormed(),
+            url: link.href.slice(0, urlUnits).toWellFormed(),
+            text: this.text(link).trim().slice(0, textUnits).toWellFormed(),
         }));
         return { list, total: links.length };
     },

@@ -13,6 +13,8 @@ final class PageWatch: Sendable {
         var waitersMade = 0
     }
 
+    /// Texts of the page are masked before they are cut.
+    let mask: SecretMask
     private let session: DevToolsSession
     private let state: Mutex<State>
     private let subscription = Mutex<EventSubscription?>(nil)
@@ -26,8 +28,9 @@ final class PageWatch: Sendable {
     ]
 
     /// Starts to observe events. Enable the DevTools domains afterwards.
-    init(_ session: DevToolsSession, _ page: PageState) {
+    init(_ session: DevToolsSession, _ page: PageState, _ mask: SecretMask) {
         self.session = session
+        self.mask = mask
         state = Mutex(State(page: page))
         // Weak, because the connection keeps this closure until the subscription is cancelled.
         let subscription = session.observe(Self.methods) { [weak self] message in self?.take(message) }
@@ -47,7 +50,10 @@ final class PageWatch: Sendable {
 
     private func take(_ message: DevToolsEventMessage) {
         // An event that cannot be decoded is ignored. A task that waits for it times out.
-        guard let event = try? PageEvent(message) else { return }
+        guard var event = try? PageEvent(message) else { return }
+        if case .consoleError(let text) = event {
+            event = .consoleError(mask.prefix(PageReport.textCharactersMax, of: text))
+        }
         change { $0.apply(event, at: message.instant) }
     }
 

@@ -27,6 +27,8 @@ final class EgressLoop: @unchecked Sendable {
         case inbox, listener, client, remote
     }
 
+    /// Not `.limit`, which blames the page: the requests of all pages share the resolver.
+    private static let resolverIsBusy = EgressFailure.Reason.notReachable("too many names are waiting to be resolved")
     private static let acceptsPerTurn = 64
     private static let sweepInterval: Duration = .milliseconds(500)
 
@@ -155,7 +157,7 @@ final class EgressLoop: @unchecked Sendable {
         nextSweep = now + Self.sweepInterval
         for connection in Array(connections.values) where connection.deadline <= now {
             switch connection.stage {
-            case .resolving where now < connection.connectDeadline: route(connection, nil)
+            case .resolving where now < connection.connectDeadline: route(connection, [])
             case .resolving: fail(connection, .timeout)
             case .connecting(let rest, _): tryNext(connection, rest, .timeout)
             case .handshake, .relaying, .ending:
@@ -193,29 +195,32 @@ final class EgressLoop: @unchecked Sendable {
 
     private func resolve(_ connection: ProxiedConnection) {
         if let address = IPAddress(connection.host) { return route(connection, [address]) }
-        let hasProxy = connection.listener.policy.proxy != nil
-        connection.stage = .resolving(until: hasProxy ? .now + OutboundProxy.lookupTimeout : connection.connectDeadline)
+        // Only a direct connection cannot do without the addresses.
+        let isDirect =
+            connection.listener.policy.route(to: connection.host, port: connection.port, addresses: []) == .direct
+        let deadline = isDirect ? connection.connectDeadline : .now + OutboundProxy.lookupTimeout
+        connection.stage = .resolving(until: deadline)
         let id = connection.id
-        let isAsked = names.resolve(connection.host) { [inbox] addresses in inbox.post(.resolved(id, addresses)) }
-        if !isAsked { fail(connection, .limit) }
+        let isAsked = names.resolve(connection.host, until: deadline) { [inbox] in inbox.post(.resolved(id, $0)) }
+        if !isAsked { fail(connection, Self.resolverIsBusy) }
     }
 
-    /// - Parameter addresses: the host's addresses; nil if the lookup has not ended in time.
-    private func route(_ connection: ProxiedConnection, _ addresses: [IPAddress]?) {
-        switch connection.listener.policy.route(to: connection.host, port: connection.port, addresses: addresses ?? [])
+    /// - Parameter addresses: the host's addresses; empty if it has none, or if the lookup has not ended in time.
+    private func route(_ connection: ProxiedConnection, _ addresses: [IPAddress]) {
+        switch connection.listener.policy.route(to: connection.host, port: connection.port, addresses: addresses)
         {
         case .refused(let kind): fail(connection, .refused(kind))
-        case .direct:
-            connection.stage = .resolving(until: connection.connectDeadline)
-            if let addresses { connectToAllowed(connection, addresses) }
+        case .direct: connectToAllowed(connection, addresses)
         case .proxy(let proxy):
             // Browsers wait for our reply. Bytes that another client has sent early would bypass the handshake.
             guard connection.remote.unsent.isEmpty else { return end(connection, saying: []) }
             connection.outbound = ProxyHandshake(proxy, host: connection.host, port: connection.port)
             connection.stage = .resolving(until: connection.connectDeadline)
             let id = connection.id
-            let isAsked = proxyNames.resolve(proxy.host) { [inbox] in inbox.post(.proxyResolved(id, $0)) }
-            if !isAsked { fail(connection, .limit) }
+            let isAsked = proxyNames.resolve(proxy.host, until: connection.connectDeadline) { [inbox] in
+                inbox.post(.proxyResolved(id, $0))
+            }
+            if !isAsked { fail(connection, Self.resolverIsBusy) }
         }
     }
 

@@ -9,6 +9,7 @@ import SystemThreads
 final class NameResolver: Sendable {
     private struct Request: Sendable {
         let host: String
+        let deadline: ContinuousClock.Instant
         let answer: @Sendable ([IPAddress]) -> Void
     }
 
@@ -38,10 +39,15 @@ final class NameResolver: Sendable {
     deinit { close() }
 
     /// Calls `answer` on one of the threads; without addresses if there are none. Returns false if too many requests wait.
-    func resolve(_ host: String, _ answer: @escaping @Sendable ([IPAddress]) -> Void) -> Bool {
+    ///
+    /// - Parameter deadline: if no thread is free until then, the request is dropped without an answer.
+    func resolve(
+        _ host: String, until deadline: ContinuousClock.Instant, _ answer: @escaping @Sendable ([IPAddress]) -> Void
+    ) -> Bool {
         let isTaken = shared.state.withLock { state in
+            if state.requests.count >= waitingMax { state.requests.removeAll { $0.deadline <= .now } }
             guard !state.isClosed, state.requests.count < waitingMax else { return false }
-            state.requests.append(Request(host: host, answer: answer))
+            state.requests.append(Request(host: host, deadline: deadline, answer: answer))
             return true
         }
         if isTaken { shared.signal.signal() }
@@ -66,7 +72,8 @@ final class NameResolver: Sendable {
             let (request, isClosed) = shared.state.withLock { state in
                 (state.requests.isEmpty ? nil : state.requests.removeFirst(), state.isClosed)
             }
-            if let request { request.answer(lookUp(request.host)) } else if isClosed { return }
+            if isClosed { return }
+            if let request, request.deadline > .now { request.answer(lookUp(request.host)) }
         }
     }
 

@@ -5,7 +5,7 @@ import Synchronization
 /// Replaces secrets with as many asterisks, so that sizes and offsets stay the same. It also finds them in another case, and with
 /// the escapes of JSON and URLs.
 ///
-/// Mask a text before you cut it. A secret that is cut is not found.
+/// Mask a text before you cut it, as ``prefix(_:of:)`` does. A secret that is cut is not found.
 package struct SecretMask: Sendable {
     /// In lower case.
     private let values: [[UInt8]]
@@ -19,6 +19,12 @@ package struct SecretMask: Sendable {
 
     package func callAsFunction(_ text: String) -> String {
         values.isEmpty ? text : String(decoding: self(Array(text.utf8)), as: UTF8.self)
+    }
+
+    /// The first `units` UTF-16 units of a text, masked. That includes a secret that continues after them.
+    package func prefix(_ units: Int, of text: String) -> String {
+        let masked = self(String(decoding: text.utf16.prefix(units + bytesMax), as: UTF16.self))
+        return String(decoding: masked.utf16.prefix(units), as: UTF16.self)
     }
 
     package func callAsFunction(_ headers: [(String, String)]) -> [(String, String)] {

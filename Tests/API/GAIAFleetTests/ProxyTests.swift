@@ -97,6 +97,9 @@ private struct Network {
                     ends.append("\(failure.kind) \(failure.code.dropFirst(subsystem.rawValue.count + 1))")
                 }
                 #expect(!text.contains("s3cret") && !text.contains("YWRh"))
+                if url.hasSuffix(":\(proxyPort)/") {
+                    #expect(text.contains("proxy itself") && !text.contains(".allow"))
+                }
             }
             return ends
         }
@@ -122,6 +125,7 @@ struct ProxyTests {
                 ("http://127.0.0.1:\(network.proxyPort)/", refused),
                 ("http://forbidden.invalid/", "permanent proxy-refused"),
                 ("https://site.invalid/", "permanent proxy-refused"),
+                ("https://bücher.invalid/", "permanent proxy-refused"),
                 ("http://127.0.0.1:\(network.closedPort)/", "transient \(unreachable)"),
             ]
             let variables = [

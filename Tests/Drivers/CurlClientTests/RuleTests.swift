@@ -191,6 +191,7 @@ struct URLTests {
             ("https://example.com/a?b#c", "https://example.com:443", true, true),
             ("https://example.com:8443", "https://example.com:8443", true, true),
             ("http://user:pass@example.com:80/", "http://example.com:80", false, true),
+            ("https://Bücher.example/", "https://xn--bcher-kva.example:443", true, true),
             ("http://127.1/", "http://127.0.0.1:80", false, false),
             ("http://[::1]:81/", "http://[::1]:81", false, false),
             ("HTTP://localhost/", "http://localhost:80", false, false),

@@ -38,7 +38,28 @@ struct SecretTests {
             #"{"executable":"/usr/bin/env","arguments":["printf","Bearer hunter%s-and-more","2"],"stdout_file":"data:unbound"}"#,
             "succeeded"
         ),
+        // Each of these texts is cut in the middle of the secret.
+        (
+            "browser.visit.v1",
+            visit(
+                "console.error('x'.repeat(492) + s); alert('x'.repeat(492) + s); "
+                    + "document.body.innerHTML = `<a href=/>${'x'.repeat(192)}${s}</a>`",
+                #""want":["links","console_errors"]"#), "x********"
+        ),
+        ("browser.visit.v1", visit("throw new Error('x'.repeat(484) + s)", #""want":["text"]"#), "x********"),
+        ("browser.visit.v1", visit("document.body.innerHTML = `<input value=${s}>`"), "secret.on-page"),
+        ("browser.visit.v1", visit("document.body.attachShadow({mode: 'open'}).append(s)"), "secret.on-page"),
+        (
+            "browser.visit.v1",
+            visit("document.body.innerHTML = '<iframe></iframe>'; frames[0].document.body.append(s)"), "secret.on-page"
+        ),
     ]
+
+    /// The payload of a visit that runs a script, in which `s` is the secret.
+    private static func visit(_ script: String, _ members: String = #""screenshot":{}"#) -> String {
+        let start = "const s = document.body.textContent.match(/Bearer ([a-z0-9-]+)/)[1]"
+        return #"{"url":"http://HOST/echo","page":{HEADER},"evaluate":"{ \#(start); \#(script); 1 }",\#(members)}"#
+    }
 
     @Test("A secret reaches its hosts and programs, and no ledger, log or file")
     func secrets() async throws {

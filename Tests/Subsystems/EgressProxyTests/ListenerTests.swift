@@ -272,6 +272,30 @@ struct ListenerTests {
         }
     }
 
+    @Test("Expired lookups make room in the queue, and are not made")
+    func expiredLookups() async throws {
+        let (asked, mayAnswer) = (NameLog(), DispatchSemaphore(value: 0))
+        let names = NameResolver(threads: 1, waitingMax: 2) { host in
+            asked.hosts.withLock { $0.append(host) }
+            if host == "slow" { mayAnswer.wait() }
+            return []
+        }
+        defer { names.close() }
+        func ask(_ host: String, until end: ContinuousClock.Instant) -> Bool {
+            names.resolve(host, until: end) { _ in }
+        }
+        let later = ContinuousClock.now + .seconds(3_600)
+        #expect(ask("slow", until: later))
+        try await eventually("the first lookup") { asked.hosts.withLock { $0.count } == 1 }
+        for _ in 0..<5 { #expect(ask("expired", until: .now)) }
+        #expect(ask("wanted", until: later))
+        mayAnswer.signal()
+        try await eventually("the next lookup") { asked.hosts.withLock { $0.count } > 1 }
+        #expect(asked.hosts.withLock { $0 } == ["slow", "wanted"])
+    }
+
+    private final class NameLog: Sendable { let hosts = Mutex<[String]>([]) }
+
     @Test("Closing a listener closes only its own connections, and frees its port")
     func closing() async throws {
         try await PageServer.with { _ in
