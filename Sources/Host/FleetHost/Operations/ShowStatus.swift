@@ -163,10 +163,11 @@ package struct StatusView: Codable {
                 leaseMilliseconds: $0.leaseMilliseconds)
         }
         let served = Set(ledger.present.flatMap(\.subsystems)).union(try await ledger.parts.takers(store).keys)
-        unserved = subsystems.filter { !served.contains($0) }.reduce(into: [:]) {
+        standby = ledger.overview.isStandby
+        // A standby cannot tell which workers run.
+        unserved = (standby ? [] : subsystems).filter { !served.contains($0) }.reduce(into: [:]) {
             $0[$1] = ledger.parts.remedy(forUnserved: $1, ledger.workers).description
         }
-        standby = ledger.overview.isStandby
         leader = (standby ? nil : leading).map {
             Leader(name: $0.name, term: $0.term, since: $0.since, leads: $0.leads)
         }
