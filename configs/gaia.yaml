@@ -32,6 +32,9 @@ worker:
   # name: worker-1
   # The subsystems whose jobs the worker runs. The default is all.
   # subsystems: [api, file]
+  # Secrets that jobs can name. An entry is NAME=file:PATH or NAME=env:VARIABLE, followed by the hosts and programs that can get
+  # it (docs/how-to/secrets.md).
+  # secrets: ["github=file:/run/secrets/github api.github.com /usr/bin/gh"]
   # How many jobs of a subsystem run at once in a worker. For one subsystem use its name, as in 'api: 500'.
   slots:
     default: 200
@@ -157,6 +160,8 @@ pages:
   # hidden_types: [api.request.v1, mail]
   # The address of a trace in your tracing tool. TRACE stands for its id.
   # trace_url: http://localhost:16686/trace/TRACE
+  # Where people open RabbitMQ's management UI. The default is management.url.
+  # management_url: https://rabbitmq.example.org
   # Where people open the pages. QR codes and OpenID Connect need it.
   # url: https://fleet.example.org
   # How long a browser stays signed in with a token or an account.
@@ -332,12 +337,10 @@ process:
   grace_ms: 60000
   # How many bytes of stdout, and of stderr, to keep.
   output_bytes: 65536
-  # Maximum resident memory of all processes of a job.
+  # Maximum memory that all processes of a job use. Addresses that are only reserved do not count.
   memory_bytes: 1073741824
   # Maximum number of processes of a job.
   processes: 64
-  # Maximum address space of each process.
-  address_bytes: 4294967296
   # Maximum processor time of each process.
   cpu_seconds: 3600
   # The largest file that a process can write.
@@ -348,6 +351,15 @@ process:
   user_processes: 1024
   # The priority of programs; 19 is the lowest.
   niceness: 5
+
+# A proxy for HTTP calls, downloads and browsers (docs/how-to/proxy.md).
+proxy:
+  # The HTTP proxy for http and https URLs. Do not write the password here: use GAIA_PROXY_URL or proxy.password_file.
+  # url: http://user@proxy.example:3128
+  # A file that contains only the password. It replaces the password in the URL.
+  # password_file: /run/secrets/proxy-password
+  # Addresses, ranges and domains that jobs reach without the proxy. This does not allow them: see api.allow.
+  # direct: [10.0.0.0/8, corp.example]
 
 # Events for WebSocket clients and as server-sent events (docs/how-to/live.md).
 live:

@@ -91,10 +91,13 @@ channels:
     parameters:
       event:
         enum: [job.retrying, job.snoozed, job.suspended, job.progress, job.discarded, job.cancelled, job.indeterminate, job.rejected,
-          job.blocked, subject.done, subject.retried, subject.failed, subject.slow]
+          job.blocked, subject.done, subject.retried, subject.failed, subject.slow, session.registered, session.left, session.lost,
+          session.task-taken, session.task-ended]
     messages:
       jobEvent: {$ref: '#/components/messages/jobEvent'}
       subjectEvent: {$ref: '#/components/messages/subjectEvent'}
+      sessionEvent: {$ref: '#/components/messages/sessionEvent'}
+      taskEvent: {$ref: '#/components/messages/taskEvent'}
       blocked: {$ref: '#/components/messages/blocked'}
       rejection: {$ref: '#/components/messages/rejection'}
     bindings:
@@ -195,7 +198,7 @@ components:
       x-amqp-properties: {$ref: '#/components/schemas/JobProperties'}
       payload: {$ref: '#/components/schemas/Payload'}
     enqueueRequest:
-      headers: {$ref: '#/components/schemas/TraceHeaders'}
+      headers: {$ref: '#/components/schemas/RequestHeaders'}
       x-amqp-properties: {$ref: '#/components/schemas/RequestProperties'}
       summary: Jobs and schedules, with an answer for each. At most 100 can be schedules.
       payload:
@@ -409,6 +412,59 @@ components:
               type: {type: string}
               key: {type: string}
               upstream: {$ref: '#/components/schemas/UpstreamJob'}
+    sessionEvent:
+      contentType: application/cloudevents+json
+      headers: {$ref: '#/components/schemas/TraceHeaders'}
+      x-amqp-properties: {$ref: '#/components/schemas/EventProperties'}
+      summary: A session has registered, has left, or is lost because its lease has expired or another process has taken its name.
+      payload:
+        type: object
+        required: [specversion, id, source, type, subject, time, datacontenttype, data]
+        properties:
+          specversion: {const: '1.0'}
+          id: {type: string, description: Two messages have the same id only if they are copies.}
+          source: {type: string, pattern: ^/gaia/}
+          subject: {type: string, description: 'The key of the job, or the class of an alert.'}
+          time: {type: string, format: date-time}
+          datacontenttype: {const: application/json}
+          type:
+            enum: [gaia.session.registered, gaia.session.left, gaia.session.lost]
+          data:
+            type: object
+            required: [session, session_id]
+            properties:
+              session: {type: string, description: Its name.}
+              session_id: {type: integer, description: The `worker` in the answer to its registration.}
+    taskEvent:
+      contentType: application/cloudevents+json
+      headers: {$ref: '#/components/schemas/TraceHeaders'}
+      x-amqp-properties: {$ref: '#/components/schemas/EventProperties'}
+      summary: A session has taken a task, or no longer has it.
+      payload:
+        type: object
+        required: [specversion, id, source, type, subject, time, datacontenttype, data]
+        properties:
+          specversion: {const: '1.0'}
+          id: {type: string, description: Two messages have the same id only if they are copies.}
+          source: {type: string, pattern: ^/gaia/}
+          subject: {type: string, description: 'The key of the job, or the class of an alert.'}
+          time: {type: string, format: date-time}
+          datacontenttype: {const: application/json}
+          type:
+            enum: [gaia.session.task-taken, gaia.session.task-ended]
+          data:
+            type: object
+            required: [session, session_id, type, key, attempt]
+            properties:
+              session: {type: string, description: Its name.}
+              session_id: {type: integer, description: The `worker` in the answer to its registration.}
+              type: {type: string}
+              key: {type: string}
+              attempt: {type: integer}
+              lesson: {type: string, description: Only if the task has no subject.}
+              state:
+                description: Only at the end. With the last three states, a session can take the task again.
+                enum: [succeeded, discarded, cancelled, indeterminate, queued, scheduled, retrying]
     alert:
       contentType: application/cloudevents+json
       headers: {$ref: '#/components/schemas/TraceHeaders'}
@@ -453,9 +509,20 @@ components:
       properties:
         traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
         timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
+    RequestHeaders:
+      type: object
+      description: A delay or an expiry applies to each job of the request.
+      properties:
+        traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
+        timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
+        x-gaia-delay-ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
+        x-delay: {type: integer, minimum: -315360000000, maximum: 315360000000, description: The same. A negative value is no delay.}
+        x-gaia-expires-at:
+          type: [string, integer]
+          description: When the job expires if it has not started, in RFC 3339 or in milliseconds since 1970.
     JobHeaders:
       type: object
-      description: Send numbers as integers, not as text.
+      description: A number can also be sent as text. Any other header that starts with `x-gaia-` is refused.
       dependencies:
         x-gaia-group-failure: [x-gaia-group]
         x-gaia-debounce-ms: [x-gaia-group]
@@ -463,6 +530,11 @@ components:
       properties:
         traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
         timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
+        x-gaia-delay-ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
+        x-delay: {type: integer, minimum: -315360000000, maximum: 315360000000, description: The same. A negative value is no delay.}
+        x-gaia-expires-at:
+          type: [string, integer]
+          description: When the job expires if it has not started, in RFC 3339 or in milliseconds since 1970.
         x-gaia-subject:
           allOf:
           - {$ref: '#/components/schemas/ShortText'}
@@ -532,6 +604,8 @@ components:
           allOf:
           - {$ref: '#/components/schemas/Type'}
           description: The default is the type in the routing key.
+        priority: {type: integer, minimum: 0, maximum: 100, description: The same as `x-gaia-priority`.}
+        expiration: {type: string, description: The job expires after this many milliseconds. Prefer `x-gaia-expires-at`.}
         timestamp: {type: integer, description: 'When the message was published, in seconds since 1970.'}
     RequestProperties:
       type: object
@@ -605,6 +679,12 @@ components:
         key: {$ref: '#/components/schemas/Key'}
         payload: {$ref: '#/components/schemas/Payload'}
         delay_ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
+        expires_at: {type: string, format: date-time, description: 'If the job has not started by then, it is discarded with the code
+            `expired`. It must be after the delay.'}
+        expires_in_ms:
+          allOf:
+          - {$ref: '#/components/schemas/Milliseconds'}
+          description: The same as a duration from now. Give only one of the two.
         deadline_ms:
           allOf:
           - {$ref: '#/components/schemas/Milliseconds'}
@@ -686,6 +766,10 @@ components:
         key: {$ref: '#/components/schemas/ScheduleName'}
         payload: {$ref: '#/components/schemas/Payload'}
         cron: {$ref: '#/components/schemas/Cron'}
+        expires_in_ms:
+          allOf:
+          - {$ref: '#/components/schemas/Milliseconds'}
+          description: A job that has not started this long after its tick is discarded.
         deadline_ms: {$ref: '#/components/schemas/Milliseconds'}
         backoff: {$ref: '#/components/schemas/Backoff'}
         urgent: {type: boolean}
@@ -793,6 +877,14 @@ components:
                 description: where the response body goes; auto, when absent, uses a file only for large ones
                 enum: [inline, file, auto]
                 type: string
+              retry_status:
+                description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
+                items: {maximum: 599, minimum: 202, type: integer}
+                type: array
+              secrets:
+                additionalProperties: {type: string}
+                description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
+                type: object
               timeout_ms: {description: for the whole call with its redirects; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
               url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
             required: [url]
@@ -878,6 +970,14 @@ components:
           description: where the response body goes; auto, when absent, uses a file only for large ones
           enum: [inline, file, auto]
           type: string
+        retry_status:
+          description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
+          items: {maximum: 599, minimum: 202, type: integer}
+          type: array
+        secrets:
+          additionalProperties: {type: string}
+          description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
+          type: object
         timeout_ms: {description: for the whole call with its redirects; 30000 when absent, maximum: 240000, minimum: 1, type: integer}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
       required: [url]
@@ -944,6 +1044,10 @@ components:
               description: sent only to the origins of the URLs in the job's parameters
               type: object
             locale: {description: a BCP 47 tag such as de-DE, type: string}
+            secrets:
+              additionalProperties: {type: string}
+              description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
+              type: object
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -1148,6 +1252,10 @@ components:
               description: sent only to the origins of the URLs in the job's parameters
               type: object
             locale: {description: a BCP 47 tag such as de-DE, type: string}
+            secrets:
+              additionalProperties: {type: string}
+              description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
+              type: object
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
@@ -1173,6 +1281,10 @@ components:
               enum: [a3, a4, a5, letter, legal]
               type: string
           type: object
+        retry_status:
+          description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
+          items: {maximum: 599, minimum: 202, type: integer}
+          type: array
         screenshot:
           additionalProperties: true
           description: take a screenshot, as a PNG file
@@ -1351,7 +1463,8 @@ components:
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
         from: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
-        mode: {description: 'permissions in octal, such as 0644; those of the replaced file, or 0640, when absent', type: string}
+        mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
+            a copy''s source', type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
         to: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
         when:
@@ -1607,7 +1720,8 @@ components:
         content: {description: 'text to write, as UTF-8; give either this or content_base64', type: string}
         content_base64: {description: 'bytes to write, in Base64', type: string}
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
-        mode: {description: 'permissions in octal, such as 0644; those of the replaced file, or 0640, when absent', type: string}
+        mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
+            a copy''s source', type: string}
         parents: {description: create missing directories; false when absent, type: boolean}
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
         when:
@@ -1789,6 +1903,14 @@ components:
           enum: [replace, keep, fail]
           type: string
         path: {description: 'path of the downloaded file, such as data:images/a.png', maxLength: 4000, type: string}
+        retry_status:
+          description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
+          items: {maximum: 599, minimum: 202, type: integer}
+          type: array
+        secrets:
+          additionalProperties: {type: string}
+          description: headers with a secret of the worker, whose name is in braces, such as Bearer {github}
+          type: object
         size: {description: expected size in bytes; the job fails if the file has another size, minimum: 0, type: integer}
         timeout_ms: {description: for one attempt; the next one resumes the download. 600000 when absent, maximum: 900000, minimum: 1000,
           type: integer}
@@ -1946,6 +2068,10 @@ components:
           description: exit statuses after which the job is retried
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
+        secrets:
+          additionalProperties: {type: string}
+          description: variables with a secret of the worker, whose name is in braces, such as Bearer {github}
+          type: object
         stderr_file: {description: the same for standard error, type: string}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
@@ -2033,6 +2159,10 @@ components:
           description: exit statuses after which the job is retried
           items: {maximum: 255, minimum: 0, type: integer}
           type: array
+        secrets:
+          additionalProperties: {type: string}
+          description: variables with a secret of the worker, whose name is in braces, such as Bearer {github}
+          type: object
         stderr_file: {description: the same for standard error, type: string}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
