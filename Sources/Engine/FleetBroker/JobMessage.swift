@@ -37,7 +37,7 @@ package enum JobHeader {
     /// The options that an enqueue request can give to all its jobs.
     package static let times = [delay, pluginDelay, expiresAt]
     /// All options of a job.
-    static let options =
+    package static let options =
         times + [deadline, attemptsMax, backoff, subject, run, priority, group, groupFailure, debounce, debounceMax]
 }
 
@@ -128,7 +128,7 @@ extension AMQPDelivery {
 
     /// The earlier of that time and the property `expiration`. The broker applies the property only while it has the message, and
     /// does not say how much of it is left. So it counts from the publish time, or from now if that is missing or implausible.
-    func jobExpiry() throws(Rejection) -> JobExpiry? {
+    package func jobExpiry() throws(Rejection) -> JobExpiry? {
         let header = try expiry()
         guard let left = properties.expiration.flatMap({ Int64($0) }) else { return header }
         let duration = min(.milliseconds(left), JobDocument.delayMax)

@@ -94,7 +94,7 @@ final class EnqueueService: Sendable {
                 throw Rejection(.malformed, "a request cannot have the property priority; give its jobs the member")
             }
             if let signal { return await send(signal, delivery) }
-            var expiry = try delivery.expiry()
+            var expiry = try delivery.jobExpiry()
             let delay = try delivery.delay(before: &expiry)
             jobs = try EnqueueRequest(compact: json.text[...].utf8).jobs.map { job in
                 Result { () throws(InvalidJobDocument) in try job.get().applying(delay: delay, expiry: expiry) }

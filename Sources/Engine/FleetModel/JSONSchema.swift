@@ -25,7 +25,7 @@ public indirect enum JSONSchema: Sendable, Equatable {
     /// - Parameters:
     ///   - members: the schema of each member, by name.
     ///   - required: the names of members that must be present.
-    ///   - additional: whether other members are allowed.
+    ///   - additional: whether other members are allowed. If not, a payload with a misspelt name is refused.
     ///   - description: what the object means, for people.
     public static func object(
         _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
@@ -36,6 +36,40 @@ public indirect enum JSONSchema: Sendable, Equatable {
     /// A `Date`: a string with an RFC 3339 time.
     public static func time(description: String? = nil) -> JSONSchema {
         .string(description: description, format: "date-time")
+    }
+
+    /// Whether it has an object that allows no other members.
+    var limitsMembers: Bool {
+        switch self {
+        case .array(let element, _), .map(let element, _): element.limitsMembers
+        case .members(let members, _, let additional, _): !additional || members.values.contains(where: \.limitsMembers)
+        default: false
+        }
+    }
+
+    /// Refuses a member that the schema does not allow, because decoding would ignore it. Null counts as absent.
+    func checkMembers(of value: RawJSON, at path: String = "") throws(InvalidParameters) {
+        let prefix = path.isEmpty ? "" : "\(path)."
+        switch self {
+        case .array(let schema, _) where limitsMembers:
+            for (index, element) in (value.elements ?? []).enumerated() {
+                try schema.checkMembers(of: element, at: "\(path)[\(index)]")
+            }
+        case .map(let schema, _) where limitsMembers:
+            for (name, member) in value.members ?? [] { try schema.checkMembers(of: member, at: prefix + name) }
+        case .members(let schemas, _, let additional, _) where limitsMembers:
+            for (name, member) in value.members ?? [] where member.text != "null" {
+                try schemas[name]?.checkMembers(of: member, at: prefix + name)
+                guard schemas[name] == nil, !additional else { continue }
+                throw InvalidParameters(Self.refusal(ofMember: name, at: prefix, known: schemas.keys))
+            }
+        default: break
+        }
+    }
+
+    static func refusal(ofMember name: String, at prefix: String, known: some Sequence<String>) -> String {
+        "'\((prefix + name).prefix(200))' is not allowed"
+            + (known.closest(to: name).map { "; the closest name is '\($0)'" } ?? "")
     }
 
     /// The schema as a complete JSON document.

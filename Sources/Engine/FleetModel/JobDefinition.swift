@@ -304,8 +304,10 @@ public struct JobDefinition: Sendable {
         self.timeout = timeout
         self.isRepeatable = isRepeatable
         self.summary = summary
+        let strictSchema = schema.limitsMembers ? schema : nil
         self.decode = { payload throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
+            if let strictSchema, let json = try? RawJSON(payload) { try strictSchema.checkMembers(of: json) }
             try parameters.validate()
             return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable) { context in
                 try await run(parameters, context)

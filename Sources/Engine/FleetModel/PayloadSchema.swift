@@ -63,6 +63,9 @@ package final class PayloadSchema: Sendable {
                 return "'\(prefix)\(name)' is missing"
             }
             for (name, member) in members where member.text != "null" || required.contains(name) {
+                if properties[name] == nil, others?.allowsNothing == true {
+                    return JSONSchema.refusal(ofMember: name, at: prefix, known: properties.keys)
+                }
                 if let flaw = (properties[name] ?? others)?.flaw(in: member, at: prefix + name) { return flaw }
             }
             return nil

@@ -3,11 +3,13 @@ import JSONText
 
 /// Masks well-known credential headers in JSON, for people who can see a job without the grant `read`.
 ///
-/// A header is a member at any depth, or a string such as `Authorization: Bearer …`, as in the arguments of curl.
+/// A header is a member at any depth, a pair such as `["Authorization", "Bearer …"]`, or a string such as `Authorization: Bearer …`,
+/// as in the arguments of curl. A string that holds a JSON object with such a member is masked as a whole.
 package enum CredentialHeaders {
     /// How their names end, in lower case. `cookies` is an option of browser jobs.
     private static let endings = [
-        "authorization", "cookie", "cookies", "apikey", "-key", "-token", "-secret", "-password",
+        "authorization", "authentication", "-auth", "-assertion", "cookie", "cookies", "apikey", "accesskey", "-key",
+        "token", "-secret", "-password",
     ]
 
     /// A text that is cut or is not JSON is shown only as far as it is valid, because we cannot tell where its values are.
@@ -24,7 +26,7 @@ package enum CredentialHeaders {
     }
 
     private static func isCredential(_ name: some StringProtocol) -> Bool {
-        let name = name.lowercased()
+        let name = String(name.lowercased().map { $0 == "_" ? "-" : $0 })
         return !name.contains(" ") && name != "idempotency-key" && endings.contains(where: name.hasSuffix)
     }
 
@@ -58,7 +60,14 @@ package enum CredentialHeaders {
 
         mutating func endValue(_ kind: JSONKind) throws(Failure) {
             if maskedDepth > 0 { maskedDepth -= 1 }
+            isAfterCredential = false
             guard let text = string.take() else { return }
+            if text.dropFirst().first == UInt8(ascii: "{") {
+                let inner = String(decoding: text, as: UTF8.self).lowercased()
+                if endings.contains(where: { inner.contains($0 + #"\":"#) }) { return output += #""(hidden)""#.utf8 }
+            }
+            // In an array, the next element is the value. In an object, the next name resets this.
+            isAfterCredential = text.count < 100 && isCredential(Self.value(of: text))
             let name = text.dropFirst().prefix(100).prefix { $0 != UInt8(ascii: ":") }
             let isHeader =
                 text[name.endIndex...].first == UInt8(ascii: ":") && isCredential(String(decoding: name, as: UTF8.self))

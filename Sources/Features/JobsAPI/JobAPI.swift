@@ -101,6 +101,10 @@ package final class JobAPI: WebPart {
 
     private func enqueue(_ call: HTTPCall) async throws -> Response {
         try requireRoom(call)
+        for name in call.headers.map(\.name.canonicalName) where JobHeader.options.contains(name) {
+            throw Problem.badRequest(
+                "the header \(name) works only over AMQP; use a member of the job, such as delay_ms")
+        }
         let text = try call.json().text
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
         let given: JobDocument

@@ -77,7 +77,7 @@ package struct StoreParameters: JobParameters {
             "language": .string(
                 description: "for stemming, such as german; memory.language when absent", lengthMax: Field.nameBytesMax),
             "replaces": .integer(description: "the id of a memory that is no longer true", min: 1),
-        ]) { $1 }, required: ["user", "content"])
+        ]) { $1 }, required: ["user", "content"], additional: false)
 
     package func validate() throws(InvalidParameters) {
         try Field.check(["user": user, "language": language])
@@ -192,7 +192,7 @@ package struct SearchParameters: JobParameters {
             "until": .time(description: "happened before it"),
             "min_similarity": .number(description: "leave out memories that are less similar", min: -1, max: 1),
             "replaced": .boolean(description: "also find memories that were replaced"),
-        ], required: ["user", "query"])
+        ], required: ["user", "query"], additional: false)
 
     package func validate() throws(InvalidParameters) {
         guard query != nil else { throw InvalidParameters("'query' is missing") }

@@ -50,7 +50,7 @@ package struct BatchParameters: JobParameters {
                 of: .string(),
                 description:
                     "response headers to keep in the output, at most \(keepHeadersMax); content-type when absent"),
-        ], required: ["calls"])
+        ], required: ["calls"], additional: false)
 
     package init(
         calls: [RequestParameters], concurrency: Int? = nil, require: Requirement? = nil, keepHeaders: [String]? = nil

@@ -81,7 +81,7 @@ package struct RequestParameters: JobParameters {
             "file": .string(
                 description:
                     "the file for the body, as root:path; when absent, a path derived from the job's key"),
-        ], required: ["url"])
+        ], required: ["url"], additional: false)
 
     package init(
         url: String, method: String? = nil, headers: [String: String]? = nil, body: String? = nil,

@@ -95,7 +95,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
                     "scale": .number(description: "device pixels per CSS pixel; 1 when absent", min: 0.1, max: 4),
                     "mobile": .boolean(description: "use a phone's layout, with touch"),
                 ], required: ["width", "height"],
-                description: "\(Viewport.default.width) × \(Viewport.default.height) when absent"),
+                additional: false, description: "\(Viewport.default.width) × \(Viewport.default.height) when absent"),
             "user_agent": .string(description: "Chromium's own when absent", lengthMax: textBytesMax),
             "locale": .string(description: "a BCP 47 tag such as de-DE"),
             "timezone": .string(description: "a name of the time zone database, such as Europe/Berlin"),
@@ -109,14 +109,14 @@ package struct PageOptions: Codable, Sendable, Hashable {
                         "url": .string(description: "where the cookie is sent; or use domain", format: "uri"),
                         "domain": .string(), "path": .string(), "secure": .boolean(), "http_only": .boolean(),
                         "same_site": .string(values: Cookie.SameSite.allCases.map(\.rawValue)),
-                    ], required: ["name", "value"]), description: "set before the first request"),
+                    ], required: ["name", "value"], additional: false), description: "set before the first request"),
             "dialogs": .string(
                 description: "the answer to alert, confirm and prompt; dismiss when absent",
                 values: DialogAnswer.allCases.map(\.rawValue)),
             "downloads": .string(
                 description: "what to do with downloads; deny when absent",
                 values: Downloads.allCases.map(\.rawValue)),
-        ], description: "how to request and show the page")
+        ], additional: false, description: "how to request and show the page")
 
     func validate() throws(InvalidParameters) {
         if let viewport {

@@ -48,7 +48,7 @@ package struct ScriptParameters: JobParameters {
                 description: "for each step without its own timeout_ms; \(stepTimeoutMillisecondsDefault) when absent",
                 min: 1, max: timeoutMillisecondsMax),
             "page": PageOptions.schema,
-        ], required: ["steps"])
+        ], required: ["steps"], additional: false)
 
     package init(
         _ steps: [ScriptStep], retry: Retry? = nil, timeoutMilliseconds: Int? = nil,

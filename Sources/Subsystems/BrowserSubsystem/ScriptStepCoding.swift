@@ -21,7 +21,7 @@ extension ScriptStep {
             mine, _ in
             mine
         },
-        required: ["do"])
+        required: ["do"], additional: false)
 
     private static let members: [String: JSONSchema] = [
         "do": .string(

@@ -80,12 +80,13 @@ package struct VisitParameters: JobParameters {
             "evaluate": .string(
                 description: "JavaScript, evaluated in the page; a promise is awaited, the value must be JSON",
                 lengthMax: PageScript.expressionBytesMax),
-            "screenshot": .object(ScreenshotOptions.members, description: "take a screenshot, as a PNG file"),
-            "pdf": .object(PDFOptions.members, description: "print the page to a PDF file"),
+            "screenshot": .object(
+                ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG file"),
+            "pdf": .object(PDFOptions.members, additional: false, description: "print the page to a PDF file"),
             "fail_on_status": .boolean(description: "whether a status of 400 or higher fails the job"),
             "retry_status": StatusRules.schema,
             "page": PageOptions.schema,
-        ], required: ["url"])
+        ], required: ["url"], additional: false)
 
     package init(
         url: String, waitUntil: WaitCondition? = nil, selector: String? = nil, timeoutMilliseconds: Int? = nil,

@@ -27,7 +27,7 @@ package struct AppendParameters: FileJob {
             "create": .boolean(description: "create a missing file; true when absent"),
             "mode": .string(description: "permissions of a new file, in octal; 0640 when absent"),
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
-        ]) { $1 }, required: ["path"])
+        ]) { $1 }, required: ["path"], additional: false)
 
     package init(
         path: String, content: String? = nil, contentBase64: String? = nil, create: Bool? = nil, mode: String? = nil,

@@ -19,7 +19,7 @@ package struct CopyParameters: FileJob {
             "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
             "mode": FileParameters.modeSchema, "parents": FileParameters.parentsSchema,
             "exclusive": FileParameters.exclusiveSchema,
-        ], required: ["from", "to"])
+        ], required: ["from", "to"], additional: false)
 
     package init(
         from: String, to: String, when: AtomicFile.Placement? = nil, mode: String? = nil, parents: Bool? = nil,

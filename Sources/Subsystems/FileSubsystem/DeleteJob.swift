@@ -27,7 +27,7 @@ package struct DeleteParameters: FileJob {
                     "if the path does not exist: done, the default, means that the job succeeds; error, that it fails",
                 values: Missing.allCases.map(\.rawValue)),
             "exclusive": FileParameters.exclusiveSchema,
-        ], required: ["path"])
+        ], required: ["path"], additional: false)
 
     package init(path: String, recursive: Bool? = nil, missing: Missing? = nil, exclusive: Bool? = nil) {
         self.path = path

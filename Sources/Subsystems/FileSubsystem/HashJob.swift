@@ -21,7 +21,7 @@ package struct HashParameters: FileJob {
                 description: "sha256 when absent; md5, sha1 and crc32 detect accidental changes, not attacks",
                 values: Digest.Algorithm.allCases.map(\.rawValue)),
             "expected": .string(description: "hexadecimal digits; the job fails if the file has another checksum"),
-        ], required: ["path"])
+        ], required: ["path"], additional: false)
 
     package init(path: String, algorithm: Digest.Algorithm? = nil, expected: String? = nil) {
         self.path = path

@@ -35,7 +35,7 @@ package struct ListParameters: FileJob {
                 description: "kinds of entries to return; all when absent"),
             "limit": .integer(description: "page size", min: 1),
             "cursor": .string(description: "next_cursor of the previous page", lengthMax: RootedPath.bytesMax),
-        ], required: ["path"])
+        ], required: ["path"], additional: false)
 
     package init(
         path: String, glob: String? = nil, depth: Int? = nil, types: [FileStatus.Kind]? = nil, limit: Int? = nil,

@@ -17,7 +17,7 @@ package struct MoveParameters: FileJob {
         [
             "from": FileParameters.pathSchema, "to": FileParameters.pathSchema, "when": FileParameters.whenSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
-        ], required: ["from", "to"])
+        ], required: ["from", "to"], additional: false)
 
     package init(
         from: String, to: String, when: AtomicFile.Placement? = nil, parents: Bool? = nil, exclusive: Bool? = nil

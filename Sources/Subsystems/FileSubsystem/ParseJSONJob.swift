@@ -42,7 +42,7 @@ package struct ParseJSONParameters: FileJob {
             "limit": .integer(description: "ndjson: maximum number of values", min: 1),
             "skip_malformed": .boolean(
                 description: "ndjson: count and skip lines that are not valid JSON; false when absent"),
-        ], required: ["path"])
+        ], required: ["path"], additional: false)
 
     package init(
         path: String, pointer: String? = nil, format: Format? = nil, whole: Bool? = nil, offset: Int64? = nil,

@@ -30,7 +30,7 @@ package struct ParseXMLParameters: FileJob {
             "markup": .boolean(description: "return elements as markup too; false when absent"),
             "whole": .boolean(
                 description: "read the whole document, to check it and count all matches; false when absent"),
-        ], required: ["path", "xpath"])
+        ], required: ["path", "xpath"], additional: false)
 
     package init(
         path: String, xpath: String, limit: Int? = nil, skip: Int? = nil, markup: Bool? = nil, whole: Bool? = nil

@@ -25,7 +25,7 @@ package struct ReadParameters: FileJob {
             "length": .integer(description: "maximum number of bytes; file.read_bytes when absent", min: 1),
             "encoding": .string(
                 description: "how to return the content; auto, when absent, detects it", values: encodings),
-        ], required: ["path"])
+        ], required: ["path"], additional: false)
 
     package init(path: String, offset: Int64? = nil, length: Int? = nil, encoding: String? = nil) {
         self.path = path

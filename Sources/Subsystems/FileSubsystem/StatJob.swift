@@ -9,7 +9,8 @@ package struct StatParameters: FileJob {
 
     package var path: String
 
-    package static let schema = JSONSchema.object(["path": FileParameters.pathSchema], required: ["path"])
+    package static let schema = JSONSchema.object(
+        ["path": FileParameters.pathSchema], required: ["path"], additional: false)
 
     package init(path: String) { self.path = path }
 

@@ -27,7 +27,7 @@ package struct WriteParameters: FileJob {
         FileContent.schemas.merging([
             "path": FileParameters.pathSchema, "when": FileParameters.whenSchema, "mode": FileParameters.modeSchema,
             "parents": FileParameters.parentsSchema, "exclusive": FileParameters.exclusiveSchema,
-        ]) { $1 }, required: ["path"])
+        ]) { $1 }, required: ["path"], additional: false)
 
     package init(
         path: String, content: String? = nil, contentBase64: String? = nil, when: AtomicFile.Placement? = nil,

@@ -105,12 +105,12 @@ package struct RunParameters: JobParameters {
                     "file_bytes": .integer(description: "size of each file that it writes", min: 1),
                     "open_files": .integer(description: "open files of each process", min: 1),
                     "processes": .integer(description: "number of processes at the same time", min: 1),
-                ], description: "limits below those of the worker; larger values are reduced"),
+                ], additional: false, description: "limits below those of the worker; larger values are reduced"),
             "expected_exit": .array(
                 of: .integer(min: 0, max: 255), description: "exit statuses that mean success; 0 when absent"),
             "retry_exit": .array(
                 of: .integer(min: 0, max: 255), description: "exit statuses after which the job is retried"),
-        ], required: ["executable"])
+        ], required: ["executable"], additional: false)
 
     package init(_ executable: String, _ arguments: [String] = []) {
         self.executable = executable

@@ -17,8 +17,27 @@ private struct Meal: JobParameters, Equatable {
     }
 }
 
+private struct StrictMeal: JobParameters {
+    static let type = Meal.type
+    static let schema = JSONSchema.object([
+        "dishes": .array(of: .object(["name": .string(), "grams": .integer()], additional: false))
+    ])
+    var dishes: [Meal.Dish]
+}
+
 @Suite("Job definitions")
 struct JobDefinitionTests {
+    @Test("A worker refuses a member that the schema does not allow, in the same words as the other entrances")
+    func unknownMember() throws {
+        let definition = JobDefinition(StrictMeal.self) { (_: StrictMeal, _: JobContext) async throws -> Void in }
+        _ = try definition.prepare(Array(#"{"dishes": [{"name": "a", "grams": 1}], "note": 1}"#.utf8))
+        let payload = #"{"dishes": [{"name": "a", "grams": 1, "gram": 2}]}"#
+        let error = #expect(throws: InvalidParameters.self) { _ = try definition.prepare(Array(payload.utf8)) }
+        #expect(error?.description == "'dishes[0].gram' is not allowed; the closest name is 'grams'")
+        let schema = PayloadSchema(StrictMeal.schema.document(title: "", summary: ""))
+        #expect(schema.flaw(in: try RawJSON(payload)) == error?.description)
+    }
+
     private let definition = JobDefinition(Meal.self) { (meal: Meal, context: JobContext) -> [String] in
         meal.dishes.map(\.name) + ["attempt \(context.attempt)"]
     }

@@ -289,6 +289,9 @@ struct HTTPAPITests {
             let coded = try await fleet.http.send(
                 "POST", fleet.url + "/v1/jobs", body: workJSON("k"), headers: [("Content-Encoding", "gzip")])
             #expect(coded.isProblem(415))
+            let delayed = try await fleet.http.send(
+                "POST", fleet.url + "/v1/jobs", body: workJSON("k"), headers: [("X-Delay", "3600000")])
+            #expect(delayed.isProblem(400, "delay_ms"), "\(delayed)")
             let accepted = try await fleet.http.send(
                 "POST", fleet.url + "/v1/jobs", body: workJSON("k"), contentType: #"Application/JSON; charset="UTF-8""#)
             #expect(accepted.status == 202, "\(accepted)")

@@ -167,6 +167,11 @@ struct TypesCheckTests {
             if case .any = $0.outputSchema { true } else { false }
         }.map(\.type.name).sorted()
         #expect(unchecked.contains("gaia.noop.v1"))
+        for definition in try await Features.standard.definitions()
+        where ["api", "browser", "file", "network", "process"].contains(definition.type.subsystem) {
+            let schema = definition.schema.document(title: "", summary: "")
+            #expect(!schema.contains(#""additionalProperties" : true"#), "\(definition.type) ignores misspelt members")
+        }
         try await check(
             [builtIn], status: 0, "no schema has changed",
             "not checked: the output of \(unchecked.joined(separator: ", "))\n")

@@ -99,13 +99,17 @@ struct DelayHeaderTests {
         try await withFleet(.fair) { fleet in
             let tooLate = hour.merging([JobHeader.expiresAt: .int(WallClock.milliseconds + 3_000_000)]) { $1 }
             let typo = ["x-gaia-delay": AMQPValue.int(1)]
+            var brief = request("h", hour, id: "h")
+            brief.properties.expiration = "3000000"
             try await fleet.publish([
-                message("a", tooLate), message("b", tooLate, group: JobGroup("g")), request("c", tooLate, id: "c"),
+                brief, message("a", tooLate), message("b", tooLate, group: JobGroup("g")),
+                request("c", tooLate, id: "c"),
                 message("d", typo), message("e", typo, group: JobGroup("g")), request("f", typo, id: "f"),
                 request("g", [JobHeader.subject: .string("ada")], id: "g"),
             ])
             for (ids, words) in [
-                (["a", "b", "answer-c"], JobExpiry.delayRefusal), (["d", "e", "answer-f"], JobHeader.delay),
+                (["a", "b", "answer-c", "answer-h"], JobExpiry.delayRefusal),
+                (["d", "e", "answer-f"], JobHeader.delay),
                 (["answer-g"], "does not apply"),
             ] {
                 for id in ids {

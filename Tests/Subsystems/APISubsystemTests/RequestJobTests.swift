@@ -23,7 +23,7 @@ struct RequestParametersTests {
             #"{"url":"http://h","method":"DELETE","headers":{"Accept":"text/plain"},"body":"ä","timeout_ms":1,"expected_status":[404]}"#,
             #"{"url":"http://h","method":null,"headers":null,"body":null,"timeout_ms":null,"expected_status":null}"#,
             #"{"url":"http://h","timeout_ms":240000,"expected_status":[100,599],"headers":{}}"#,
-            #"{"url":"http://h","later":"addition"}"#,
+            #"{"url":"http://h","other":null}"#,
             #"{"url":"http://h","json":{"a":[1,2.5,null,true,"x",{}]},"follow_redirects":20,"response":"file","file":"data:a/b"}"#,
             #"{"url":"http://h","json":null,"body":"b","response":"auto","follow_redirects":0}"#,
         ])
@@ -57,6 +57,7 @@ struct RequestParametersTests {
             (#"{"url":"http://h","response":"inline","file":"data:a"}"#, "'file' has no effect"),
             (#"{"url":"http://h","file":"/etc/passwd"}"#, "'file' is not a valid path"),
             (#"{"url":"http://h","file":"data:../a"}"#, "'file' is not a valid path"),
+            (#" {"url":"http://h","secret":{}}"#, "'secret' is not allowed; the closest name is 'secrets'"),
             ("[]", "the payload is not of type object"),
         ])
     func invalid(_ payload: String, _ expected: String) async throws {

@@ -68,7 +68,7 @@ struct GoldenTests {
             for file in try Self.files("valid-", of: definition.type.name) {
                 let example = try #require(
                     try JSONSerialization.jsonObject(with: Data(contentsOf: file)) as? [String: Any])
-                #expect(Set(example.keys).subtracting(["later"]).isSubset(of: members.keys), "\(file.path)")
+                #expect(Set(example.keys).isSubset(of: members.keys), "\(file.path)")
             }
         }
     }

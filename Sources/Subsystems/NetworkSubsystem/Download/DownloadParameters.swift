@@ -72,7 +72,7 @@ package struct DownloadParameters: JobParameters {
                 description:
                     "for one attempt; the next one resumes the download. \(timeoutMillisecondsDefault) when absent",
                 min: 1_000, max: timeoutMillisecondsMax),
-        ], required: ["url", "path"])
+        ], required: ["url", "path"], additional: false)
 
     package init(
         url: String, path: String, headers: [String: String]? = nil, checksum: String? = nil, size: Int64? = nil,

@@ -49,7 +49,7 @@ package struct ProbeParameters: JobParameters {
             "require": .string(
                 description: "what the job needs to succeed; nothing when absent",
                 values: Requirement.allCases.map(\.rawValue)),
-        ], required: ["host", "port"])
+        ], required: ["host", "port"], additional: false)
 
     package init(
         host: String, port: Int, tls: Bool? = nil, serverName: String? = nil, timeoutMilliseconds: Int? = nil,

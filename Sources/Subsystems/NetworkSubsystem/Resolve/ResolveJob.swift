@@ -24,7 +24,7 @@ package struct ResolveParameters: JobParameters {
                 of: .string(values: DNSRecordType.allCases.map(\.rawValue)),
                 description: "record types to look up; A and AAAA when absent"),
             "fresh": .boolean(description: "ignore the cached answer; false when absent"),
-        ], required: ["name"])
+        ], required: ["name"], additional: false)
 
     package init(name: String, types: [String]? = nil, fresh: Bool? = nil) {
         self.name = name
