@@ -24,6 +24,8 @@ package struct CurlRequest: Sendable {
     package var receiveWindow: Int
     /// Maximum number of redirects to follow. With 0 a 3xx response is returned as it is.
     package var followRedirects: Int
+    /// Changes the `Location` of each redirect before it is followed. It runs on the client's thread, so it must not block.
+    package var locationFilter: (@Sendable (String) -> String)?
     /// The protocols that the URL and its redirects can use. Only `http` and `https` are supported.
     package var allowedProtocols: CurlProtocols
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no

@@ -10,7 +10,7 @@ enum RedirectRules {
             guard hop.redirects > 0 else { return nil }
             throw CurlError(.tooManyRedirects, "more than \(hop.redirects) redirects")
         }
-        let url = try hop.url.redirected(to: location, rules: hop.rules)
+        let url = try hop.url.redirected(to: hop.locationFilter?(location) ?? location, rules: hop.rules)
         var next = hop
         next.url = url
         next.redirects += 1
@@ -45,6 +45,7 @@ struct Hop: Sendable {
     var body: [UInt8]?
     var redirects: Int
     var redirectsLeft: Int
+    let locationFilter: (@Sendable (String) -> String)?
     let rules: CurlURL.Rules
     /// The IP address to use for this origin.
     let pin: (origin: String, address: IPAddress)?
@@ -83,6 +84,7 @@ struct Hop: Sendable {
         method = request.method
         headers = request.headers
         body = request.body
+        locationFilter = request.locationFilter
         redirects = 0
         redirectsLeft = min(request.followRedirects, CurlRequest.maxRedirects)
     }

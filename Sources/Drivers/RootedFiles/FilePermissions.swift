@@ -87,6 +87,26 @@ extension RegularFile {
 }
 
 extension RootedDirectory {
+    /// Who can search this directory and each one above it, up to `/`. The right to search is given as the right to read.
+    func searchPermissions() throws(FileError) -> [FilePermissions] {
+        let subject = "\(path)"
+        var all: [FilePermissions] = []
+        var current = Descriptor(try descriptor.duplicate(subject))
+        while true {
+            let status = try FileStatus(of: current, subject)
+            var permissions = try FilePermissions(status, subject) {
+                gaia_get_attribute_at(current.number, ".", FilePermissions.aclAttribute, &$0, $0.count)
+            }
+            permissions.mode = (permissions.mode & 0o111) << 2
+            all.append(permissions)
+            let parent = Descriptor(
+                try checked(subject) { openat(current.number, "..", gaia_open_path_only | O_CLOEXEC) })
+            let above = try FileStatus(of: parent, subject)
+            if (above.device, above.inode) == (status.device, status.inode) { return all }
+            current = parent
+        }
+    }
+
     /// Nil unless the entry is a regular file.
     package func permissions(_ name: String) throws(FileError) -> FilePermissions? {
         guard let status = try status(name), status.kind == .file else { return nil }

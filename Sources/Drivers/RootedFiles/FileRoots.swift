@@ -118,6 +118,41 @@ package final class FileRoots: Sendable {
         }
     }
 
+    /// The permissions of a file that is copied or moved to `target`. Those who may be unable to reach the file through its
+    /// directories lose their rights, unless an equal directory protects the target.
+    package func permissions(
+        of file: borrowing RegularFile, goingTo target: RootedPath
+    ) throws(FileError) -> FilePermissions {
+        var permissions = try file.permissions()
+        let source = try searchable(file.path.parent ?? file.path)
+        if rules.followsSymlinks, let name = file.path.name, try source.status(name)?.inode != file.status().inode {
+            // The path ends in a link, so we do not know the file's directories.
+            permissions.mode &= 0o700
+        }
+        let kept = try searchPermissions(ofNearest: target.parent ?? target)
+        for var directory in try source.searchPermissions() where !kept.contains(directory) {
+            // An entry of an ACL can allow reading but not searching, so it proves nothing that the file has the same ACL.
+            if !directory.acl.isEmpty { directory.mode = 0 }
+            permissions = permissions.narrowed(to: directory)
+        }
+        return permissions
+    }
+
+    /// If the directory does not exist yet, we start at its nearest parent that does.
+    private func searchPermissions(ofNearest path: RootedPath) throws(FileError) -> [FilePermissions] {
+        do {
+            return try searchable(path).searchPermissions()
+        } catch {
+            guard error.reason == .notFound, let parent = path.parent else { throw error }
+            return try searchPermissions(ofNearest: parent)
+        }
+    }
+
+    /// Opens a directory that the worker may be unable to list.
+    private func searchable(_ path: RootedPath) throws(FileError) -> RootedDirectory {
+        RootedDirectory(try resolve(path, gaia_open_path_only | O_DIRECTORY | lastLinkFlag), path, rules)
+    }
+
     private var lastLinkFlag: Int32 { rules.followsSymlinks ? 0 : O_NOFOLLOW }
 
     private func root(of path: RootedPath) throws(FileError) -> OpenRoot {

@@ -53,7 +53,7 @@ package struct CopyOutput: Codable, Sendable {
 extension CopyParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> CopyOutput {
         let (from, to) = (try RootedPath(from), try RootedPath(to))
-        let source = try await files.threads.run { try SourceFile(from, files) }
+        let source = try await files.threads.run { try SourceFile(from, to: to, files) }
         let write = IdempotentWrite(
             path: to, when: when ?? .any,
             access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source.permissions),
@@ -77,13 +77,14 @@ extension CopyParameters {
 final class SourceFile: Sendable {
     let file: RegularFile
     let status: FileStatus
+    /// Without the rights of those whom its directories keep out.
     let permissions: FilePermissions
 
     /// - Throws: if it is not a regular file, or is larger than a job can copy.
-    init(_ path: RootedPath, _ files: FileAccess) throws {
+    init(_ path: RootedPath, to target: RootedPath, _ files: FileAccess) throws {
         file = try files.roots.file(path)
         status = try file.status()
-        permissions = try file.permissions()
+        permissions = try files.roots.permissions(of: file, goingTo: target)
         if status.bytes > files.settings.fileBytesMax {
             throw FileError(
                 .tooLarge, "\(path)",

@@ -103,7 +103,7 @@ extension MoveParameters {
         let isRepeat = context.token > 1
         let source: SourceFile
         do {
-            source = try SourceFile(from, files)
+            source = try SourceFile(from, to: to, files)
         } catch let error as FileError where error.reason == .notFound && isRepeat {
             guard let target = try Self.target(to, files), target.hasMark(mark) else { throw error }
             return .moved(try target.status().bytes)
@@ -143,7 +143,8 @@ extension MoveParameters {
             throw FileError(.busy, "\(from)", "was replaced during the move")
         }
         let before = try source.file.permissions()
-        try source.file.setPermissions(before.narrowed(to: try target.permissions(newName)))
+        let after = try files.roots.permissions(of: source.file, goingTo: to)
+        try source.file.setPermissions(after.narrowed(to: try target.permissions(newName)))
         do {
             try directory.rename(name, to: target, newName, replacing: when != .absent)
         } catch {

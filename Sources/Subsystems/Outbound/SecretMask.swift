@@ -7,7 +7,7 @@ import Synchronization
 ///
 /// Mask a text before you cut it, as ``prefix(_:of:)`` does. A secret that is cut is not found.
 package struct SecretMask: Sendable {
-    /// In lower case.
+    /// ASCII, in lower case.
     private let values: [[UInt8]]
 
     init(_ values: [String]) { self.values = values.map { $0.utf8.map(Self.lower) } }
@@ -109,6 +109,10 @@ package struct SecretMask: Sendable {
         case ("%", _): (digits, length) = (rest.prefix(2), 3)
         case (_, "u"): (digits, length) = (rest.dropFirst().prefix(4), 6)
         case (_, "n"): return (UInt8(ascii: "\n"), 2)
+        case (_, "r"): return (UInt8(ascii: "\r"), 2)
+        case (_, "t"): return (UInt8(ascii: "\t"), 2)
+        case (_, "b"): return (0x08, 2)
+        case (_, "f"): return (0x0c, 2)
         default: return (rest.first ?? 0, 2)
         }
         // In a text such as `50% off` it is no escape.

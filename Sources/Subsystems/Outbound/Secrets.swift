@@ -45,6 +45,12 @@ package struct Secrets: Sendable {
                 throw InvalidSetting(
                     "the value of '\(name)' must have at least \(Self.valueBytesMin) bytes, and no NUL")
             }
+            // Hosts and programs return other characters in too many encodings for the mask to find them.
+            guard value.unicodeScalars.allSatisfy(\.isASCII) else {
+                throw InvalidSetting(
+                    "the value of '\(name)' must have only ASCII characters, or it cannot be masked; choose another value"
+                )
+            }
             secrets[name] = Secret(value: value, targets: Set(try match.3.split(separator: " ").map(Self.target)))
         }
     }

@@ -163,8 +163,13 @@ package struct ProcessSubsystem: Subsystem {
             "GAIA_JOB_ATTEMPT": "\(context.attempt)", "GAIA_JOB_TOKEN": "\(context.token)",
         ]
         let limits = settings.limits(parameters.limits)
-        // Java lets garbage fill a quarter of the machine before it collects it. It needs the rest of the limit for itself.
-        environment["JAVA_TOOL_OPTIONS"] = limits.treeMemoryBytes.map { "-Xmx\($0 / 1_024 * 7 / 10)k" }
+        // Java, Node and Go do not know the limit, and would let garbage exceed it. They need the rest of it for themselves.
+        if let bytes = limits.treeMemoryBytes {
+            let heapKibibytes = bytes / 1_024 * 7 / 10
+            environment["JAVA_TOOL_OPTIONS"] = "-Xmx\(heapKibibytes)k"
+            environment["NODE_OPTIONS"] = "--max-old-space-size=\(heapKibibytes / 1_024)"
+            environment["GOMEMLIMIT"] = "\(heapKibibytes)KiB"
+        }
         let variables = try secrets.adding(parameters.secrets, to: parameters.environment, for: parameters.executable)
         for (name, value) in variables {
             guard settings.variables.contains(name) else {

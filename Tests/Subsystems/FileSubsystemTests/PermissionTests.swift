@@ -16,6 +16,9 @@ struct PermissionTests {
         let after: String
         var mode: String?
         var failure: String?
+        /// Other paths for `a` and `b`.
+        var from = "a"
+        var to = "b"
 
         var testDescription: String { "\(job) after \(before)" }
     }
@@ -39,6 +42,17 @@ struct PermissionTests {
         Case(job: "move", before: "chown 7:8 a; chmod 644 a", after: "7:8 644"),
         Case(job: "move", before: "chmod 644 a; touch b; chmod 600 b", after: "0:0 600"),
         Case(job: "far", before: "chown 7:8 $FAR; chmod 640 $FAR; setfacl -dm u:9:r .", after: "7:8 640"),
+        Case(job: "move", before: "mkdir -m 700 d; mv a d", after: "0:0 600", from: "d/a"),
+        Case(job: "move", before: "mkdir -m 750 d; mv a d", after: "0:0 640", from: "d/a"),
+        Case(job: "move", before: "mkdir -m 750 d; chgrp 8 d; mv a d", after: "0:0 600", from: "d/a"),
+        Case(job: "move", before: "mkdir -m 711 d; mv a d", after: "0:0 644", from: "d/a"),
+        Case(job: "move", before: "mkdir d; setfacl -m u:9:- d; mv a d", after: "0:0 600", from: "d/a"),
+        Case(job: "move", before: "mkdir -m 700 d; mkdir d/e; mv a d/e", after: "0:0 600", from: "d/e/a"),
+        Case(job: "move", before: "mkdir -m 700 d; mv a d", after: "0:0 644", from: "d/a", to: "d/b"),
+        Case(job: "move", before: "mkdir -m 700 d e; mv a d", after: "0:0 644", from: "d/a", to: "e/b"),
+        Case(job: "copy", before: "mkdir -m 700 d; mv a d; chgrp 8 .; chmod g+s .", after: "0:8 600", from: "d/a"),
+        Case(job: "copy", before: "mkdir -m 700 d; mv a d", after: "0:0 644", mode: "0644", from: "d/a"),
+        Case(job: "copy", before: "chmod 700 .", after: "0:0 640"),
     ]
 
     @Test("No job widens who can read a file, or changes its owner, unless it has a mode", arguments: cases)
@@ -53,12 +67,12 @@ struct PermissionTests {
             #expect(pclose(pipe) == 0, "\(script)")
             return String(decoding: output[..<count], as: UTF8.self).split(separator: "\n").joined(separator: " ")
         }
-        _ = try shell("touch a $FAR; \(test.before)")
+        _ = try shell("touch a $FAR; chmod 644 a; \(test.before)")
         let job: any FileJob =
             switch test.job {
             case "write": WriteParameters(path: "data:b", content: "new", mode: test.mode)
-            case "copy": CopyParameters(from: "data:a", to: "data:b", mode: test.mode)
-            default: MoveParameters(from: test.job == "far" ? "far:\(far)" : "data:a", to: "data:b")
+            case "copy": CopyParameters(from: "data:\(test.from)", to: "data:\(test.to)", mode: test.mode)
+            default: MoveParameters(from: test.job == "far" ? "far:\(far)" : "data:\(test.from)", to: "data:\(test.to)")
             }
         let failure = try await fixture.failure(job) {
             guard test.after.hasSuffix("00") else { return }
@@ -66,7 +80,8 @@ struct PermissionTests {
             #expect(readable.isEmpty, "the temporary file must be private too")
         }
         #expect(failure == test.failure)
-        let after = try shell("stat -c '%u:%g %a' b; getfacl -nsc b | grep -E '^(user:[0-9]|group:)' || true")
+        let after = try shell(
+            "stat -c '%u:%g %a' \(test.to); getfacl -nsc \(test.to) | grep -E '^(user:[0-9]|group:)' || true")
         #expect(after == test.after)
     }
 

@@ -5,9 +5,12 @@ import Testing
 @Suite("Secrets and HTTP statuses")
 struct OutboundTests {
     private static let value = "Pa55/w+rd%41"
+    private static let otherValues = [
+        "env:SHORT": "short", "env:UMLAUT": "hunter2-ä", "env:CONTROL": "a\tb\r\nc\u{8}\u{c}d",
+    ]
 
     private func secrets(_ entries: String...) throws -> Secrets {
-        try Secrets(entries) { $0 == "env:SHORT" ? "short" : Self.value }
+        try Secrets(entries) { Self.otherValues[$0] ?? Self.value }
     }
 
     @Test("A secret goes only to its origins and programs")
@@ -40,6 +43,7 @@ struct OutboundTests {
         arguments: [
             "s=hunter2-hunter2 example.org", "s=env:S", "s=env:SHORT example.org", "s=env:S *.example.org",
             "s=env:S example.org/path", "s=env:S ftp://example.org", "first=env:S example.org",
+            "s=env:UMLAUT example.org",
         ])
     func entries(_ entry: String) {
         let error = #expect(throws: InvalidSetting.self) { try secrets("first=env:S /bin/a", entry) }
@@ -68,6 +72,12 @@ struct OutboundTests {
             let stream = SecretMask.Stream(mask)
             #expect(stream.pass(bytes[..<cut]) + stream.pass(bytes[cut...]) + stream.finish() == expected)
         }
+    }
+
+    @Test("A secret with control characters is masked in JSON")
+    func controlCharacters() throws {
+        let mask = try secrets("s=env:CONTROL /bin/a").mask
+        #expect(mask(#"a\tb\r\nc\b\fd"#) == String(repeating: "*", count: 14))
     }
 
     @Test("Retry-After is throttling, unless the server has accepted a POST")

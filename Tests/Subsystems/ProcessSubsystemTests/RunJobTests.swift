@@ -154,6 +154,7 @@ struct RunJobTests {
                 lines == [
                     "PATH=/usr/bin:/bin", "LANG=C.UTF-8", "GAIA_JOB_KEY=order-17", "GAIA_JOB_ATTEMPT=2",
                     "GAIA_JOB_TOKEN=9", "JAVA_TOOL_OPTIONS=-Xmx734003k", "COLOUR=blue",
+                    "NODE_OPTIONS=--max-old-space-size=716", "GOMEMLIMIT=734003KiB",
                 ])
             let refused = try await fixture.failure(
                 #"{"executable":"/usr/bin/env","environment":{"LD_PRELOAD":"/tmp/x.so"}}"#)

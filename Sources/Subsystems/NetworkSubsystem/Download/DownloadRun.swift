@@ -18,7 +18,7 @@ extension NetworkSubsystem {
             } catch {
                 if (error as? LimitError)?.failure.limitWait == nil { metrics.downloaded(.failed) }
                 // A message can name the host of a redirect, which the server has chosen.
-                let mask = secrets.mask(for: parameters.url)
+                let mask = secrets.mask
                 switch error {
                 case let error as FileError: throw JobFailure(error)
                 case let error as CurlError: throw mask(JobFailure(error))

@@ -120,16 +120,17 @@ actor DownloadTransfer {
         }
         // The time that is left for the attempt. Waiting for bandwidth counts too.
         let left = max(.milliseconds(1), deadline - .now)
+        var request = CurlRequest(
+            url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
+            maxResponseBytes: Int(subsystem.settings.downloadBytesMax), receiveWindow: Self.receiveWindow,
+            followRedirects: 5, acceptEncoding: false,
+            tls: CurlTLSOptions(caFile: subsystem.settings.caFile))
+        // A redirect can lead to any host, so all secrets are masked. It must not take one there in its URL either.
+        let mask = subsystem.secrets.mask
+        request.locationFilter = { mask($0) }
         // If the connection breaks, the next request asks again for the bytes that the stream has held back.
-        let mask = subsystem.secrets.mask(for: parameters.url)
         let stream = SecretMask.Stream(mask)
-        _ = try await subsystem.curl.perform(
-            CurlRequest(
-                url: parameters.url, headers: headers, timeout: left, idleTimeout: subsystem.settings.idleTimeout,
-                maxResponseBytes: Int(subsystem.settings.downloadBytesMax), receiveWindow: Self.receiveWindow,
-                followRedirects: 5, acceptEncoding: false,
-                tls: CurlTLSOptions(caFile: subsystem.settings.caFile))
-        ) { [self] piece in
+        _ = try await subsystem.curl.perform(request) { [self] piece in
             switch piece {
             case .head(let head): try await take(mask(head), asked: state)
             case .bytes(let bytes): try await take(stream.pass(bytes))
