@@ -160,7 +160,7 @@ struct BrowserAccess: Sendable {
         _ deadline: Deadline
     ) async throws -> PagePicture {
         try await metrics.timing(.capture) {
-            try await refuseSecret(on: page, options, deadline)
+            try await refuseSecret(on: page, deadline)
             let picture = try await page.screenshot(
                 fullPage: capture.fullPage ?? false, scale: options.viewport?.scale ?? 1, deadline)
             let file = try await writer.file(suffix, at: capture.file) { try await $0.write(picture.png) }
@@ -170,18 +170,19 @@ struct BrowserAccess: Sendable {
 
     /// Prints the page to a PDF file.
     func pdf(
-        _ capture: PDFOptions, of page: OpenPage, _ options: PageOptions, _ suffix: String, _ writer: ResultWriter,
+        _ capture: PDFOptions, of page: OpenPage, _ suffix: String, _ writer: ResultWriter,
         _ deadline: Deadline
     ) async throws -> FileReference {
         try await metrics.timing(.capture) {
-            try await refuseSecret(on: page, options, deadline)
+            try await refuseSecret(on: page, deadline)
             return try await writer.file(suffix, at: capture.file) { try await page.pdf(capture, to: $0, deadline) }
         }
     }
 
     /// A secret cannot be masked in a picture, so a page that shows one is not captured.
-    private func refuseSecret(on page: OpenPage, _ options: PageOptions, _ deadline: Deadline) async throws {
-        guard options.secrets != nil else { return }
+    private func refuseSecret(on page: OpenPage, _ deadline: Deadline) async throws {
+        // A host can show a secret that an earlier job has sent, so it does not matter which ones this job names.
+        guard !secrets.isEmpty else { return }
         let text = try await page.call("capturedText", [], in: page.top, as: String.self, deadline)
         guard secrets.mask(text) != text else { return }
         throw JobFailure(

@@ -87,10 +87,17 @@ struct RequestStopped: DevToolsEvent {
     var request: Request
     /// The request whose response redirected to this one.
     var redirectedRequestId: String?
+    var frameId: String?
+    /// Such as `Document` or `Image`.
+    var resourceType: String?
 
     struct Request: Decodable, Sendable {
         var url: String
         var headers: [String: String]
+        var method: String?
+
+        /// - Parameter name: in lower case.
+        func header(_ name: String) -> String? { headers.first { $0.key.lowercased() == name }?.value }
     }
 }
 

@@ -3,12 +3,24 @@
 ({
     // --- Elements
 
+    // A field hides the member of its form that has the same name, as <input name=matches> does. Named elements can do that to a
+    // document too. So read members from the prototype, unless the node is known to be of another kind.
+    get(node, name) { return Reflect.get(Object.getPrototypeOf(node), name, node); },
+
+    call(node, name, ...values) { return this.get(node, name).apply(node, values); },
+
+    // The parent of an element, or the host if it is at the top of a shadow root.
+    parent(element) {
+        const parent = this.get(element, 'parentNode');
+        return parent instanceof ShadowRoot ? parent.host : this.get(element, 'parentElement');
+    },
+
     // The first match in the document itself, or else in its open shadow roots.
     find(selector) {
-        const found = document.querySelector(selector);
+        const found = this.call(document, 'querySelector', selector);
         if (found) return found;
         const elements = this.elements(document);
-        if (!elements.some(one => one.shadowRoot)) return null;
+        if (!elements.some(one => this.get(one, 'shadowRoot'))) return null;
         const alternatives = this.parse(selector);
         return elements.find(one => alternatives.some(steps => this.matches(one, steps))) ?? null;
     },
@@ -31,10 +43,10 @@
 
     // Like Element.matches, but the content of a shadow root counts as the children of its host.
     matches(element, steps) {
-        if (!element.matches(steps.at(-1))) return false;
+        if (!this.call(element, 'matches', steps.at(-1))) return false;
         if (steps.length === 1) return true;
         const combinator = steps.at(-2);
-        const next = one => ['+', '~'].includes(combinator) ? one.previousElementSibling : one.parentElement ?? one.parentNode.host;
+        const next = one => ['+', '~'].includes(combinator) ? this.get(one, 'previousElementSibling') : this.parent(one);
         for (let one = next(element); one; one = next(one)) {
             if (this.matches(one, steps.slice(0, -2))) return true;
             if (['>', '+'].includes(combinator)) break;
@@ -45,13 +57,13 @@
     // The children as they are rendered: a host shows its shadow root, and a slot the nodes that are assigned to it.
     children(node) {
         const assigned = node instanceof HTMLSlotElement ? node.assignedNodes() : [];
-        return assigned.length > 0 ? assigned : [...(node.shadowRoot ?? node).childNodes];
+        return assigned.length > 0 ? assigned : [...this.get(this.get(node, 'shadowRoot') ?? node, 'childNodes')];
     },
 
     // An element and those around it, as they are rendered.
     ancestors(element) {
         const list = [];
-        for (let one = element; one instanceof Element; one = one.assignedSlot ?? one.parentElement ?? one.parentNode?.host) {
+        for (let one = element; one instanceof Element; one = this.get(one, 'assignedSlot') ?? this.parent(one)) {
             list.push(one);
         }
         return list;
@@ -59,7 +71,7 @@
 
     // All elements under a node, in rendered order. Children that are not rendered, because they have no slot, follow the others.
     elements(node, list = []) {
-        const unslotted = [...node.childNodes].filter(one => !one.assignedSlot);
+        const unslotted = [...this.get(node, 'childNodes')].filter(one => !this.get(one, 'assignedSlot'));
         for (const child of new Set([...this.children(node), ...unslotted])) {
             if (!(child instanceof Element)) continue;
             list.push(child);
@@ -68,7 +80,7 @@
         return list;
     },
 
-    shadowRoots() { return this.elements(document).map(one => one.shadowRoot).filter(Boolean); },
+    shadowRoots() { return this.elements(document).map(one => this.get(one, 'shadowRoot')).filter(Boolean); },
 
     // Scrolls an element into view, and waits until a person could use it.
     // need: enabled (it is not disabled), hit (a click in its middle reaches it).
@@ -81,10 +93,11 @@
             const element = this.find(selector);
             if (!element) { problem = { why: 'missing' }; before = null; continue; }
             if (!this.isVisible(element)) { problem = { why: 'hidden' }; before = null; continue; }
-            if (need.enabled && element.matches(':disabled, [aria-disabled=true]')) { problem = { why: 'disabled' }; continue; }
-            const box = element.getBoundingClientRect();
+            const isDisabled = need.enabled && this.call(element, 'matches', ':disabled, [aria-disabled=true]');
+            if (isDisabled) { problem = { why: 'disabled' }; continue; }
+            const box = this.call(element, 'getBoundingClientRect');
             if (!this.isInView(box)) {
-                element.scrollIntoView({ block: 'center', inline: 'center', behavior: 'instant' });
+                this.call(element, 'scrollIntoView', { block: 'center', inline: 'center', behavior: 'instant' });
                 problem = { why: 'moving' }; before = null; continue;
             }
             const times = this.animationTimes(element);
@@ -104,7 +117,7 @@
     // The current times of the running animations of an element and its ancestors. An element that has not moved counts as still
     // only if these times have changed. Otherwise an animation can be about to start, or a busy machine has not drawn the page.
     animationTimes(element) {
-        const running = this.ancestors(element).flatMap(one => one.getAnimations()).filter(one =>
+        const running = this.ancestors(element).flatMap(one => this.call(one, 'getAnimations')).filter(one =>
             one.playState === 'running' && one.playbackRate !== 0 && one.timeline instanceof DocumentTimeline);
         return new Map(running.map(one => [one, one.currentTime]));
     },
@@ -159,7 +172,7 @@
     // Waits until the page shows a text. Returns {} or {why}.
     async shows(text, milliseconds) {
         const end = performance.now() + milliseconds;
-        while (!(document.body && this.text(document.body).includes(text))) {
+        while (!this.text(this.get(document, 'body')).includes(text)) {
             if (performance.now() >= end) return { why: 'text' };
             await this.frame();
         }
@@ -173,9 +186,9 @@
         const moved = () => { still = 0; };
         // Scroll events do not leave their shadow root.
         const roots = [document, ...this.shadowRoots()];
-        for (const root of roots) root.addEventListener('scroll', moved, { capture: true, passive: true });
+        for (const root of roots) this.call(root, 'addEventListener', 'scroll', moved, { capture: true, passive: true });
         for (; still < 4 && performance.now() < end; still++) await this.frame();
-        for (const root of roots) root.removeEventListener('scroll', moved, { capture: true });
+        for (const root of roots) this.call(root, 'removeEventListener', 'scroll', moved, { capture: true });
         return {};
     },
 
@@ -188,8 +201,8 @@
     },
 
     isVisible(element) {
-        const box = element.getBoundingClientRect();
-        return box.width > 0 && box.height > 0 && element.checkVisibility({ visibilityProperty: true });
+        const box = this.call(element, 'getBoundingClientRect');
+        return box.width > 0 && box.height > 0 && this.call(element, 'checkVisibility', { visibilityProperty: true });
     },
 
     isInView(box) {
@@ -199,14 +212,14 @@
 
     // If a text is broken into several lines, use the first one: the middle of the whole box can be outside the text.
     middle(element, box) {
-        const rects = element.getClientRects();
+        const rects = this.call(element, 'getClientRects');
         const one = rects.length > 1 ? rects[0] : box;
         return { x: one.x + one.width / 2, y: one.y + one.height / 2 };
     },
 
     hit(point) {
-        let element = document.elementFromPoint(point.x, point.y);
-        while (element && element.shadowRoot) {
+        let element = this.call(document, 'elementFromPoint', point.x, point.y);
+        while (element && this.get(element, 'shadowRoot')) {
             // Text in a slot belongs to the host. The next element in the list is the one that shows the text.
             const inner = element.shadowRoot.elementsFromPoint(point.x, point.y).find(one => one !== element);
             if (!this.ancestors(inner).includes(element)) break;
@@ -221,29 +234,30 @@
     },
 
     // Whether it is a link with the attribute `download`. The browser then downloads a file without any event in the page.
-    saves(hit) { return this.ancestors(hit).some(one => one.matches('a[href][download], area[href][download]')); },
+    saves(hit) { return this.ancestors(hit).some(one => this.call(one, 'matches', 'a[href][download], area[href][download]')); },
 
     describe(element) {
         if (!element) return 'nothing';
-        const name = element.id ? '#' + element.id : [...element.classList].slice(0, 2).map(name => '.' + name).join('');
+        const id = this.get(element, 'id'), classes = this.get(element, 'classList');
+        const name = id ? '#' + id : [...classes].slice(0, 2).map(name => '.' + name).join('');
         // A long name is left out. If it were cut, a secret in it could not be masked.
-        return element.localName.slice(0, 40) + (name.length <= 80 ? name : '');
+        return this.get(element, 'localName').slice(0, 40) + (name.length <= 80 ? name : '');
     },
 
     focus(selector) {
         const element = this.find(selector);
-        element.focus();
-        return element === element.getRootNode().activeElement;
+        this.call(element, 'focus');
+        return element === this.get(this.call(element, 'getRootNode'), 'activeElement');
     },
 
     // Selects the whole content of a field, so that typing replaces it.
     selectAll(selector) {
         let element = this.find(selector);
         // A host can pass the focus on to a field in its shadow root.
-        while (element.shadowRoot?.activeElement) element = element.shadowRoot.activeElement;
-        if (typeof element.select === 'function') element.select();
+        while (this.get(element, 'shadowRoot')?.activeElement) element = element.shadowRoot.activeElement;
+        if (typeof this.get(element, 'select') === 'function') element.select();
         else getSelection().selectAllChildren(element);
-        return Boolean(element.value ?? element.textContent);
+        return Boolean(this.get(element, 'value') ?? this.get(element, 'textContent'));
     },
 
     // Selects options by value or by text. Returns {values}, or {why, missing}.
@@ -266,13 +280,13 @@
     frameOffset(selector, how) {
         const element = this.find(selector);
         const isInside = ({ x, y, right, bottom }) => x >= 0 && y >= 0 && right <= innerWidth && bottom <= innerHeight;
-        if (how.scrolls && !isInside(element.getBoundingClientRect())) {
-            element.scrollIntoView({ block: 'center', inline: 'center', behavior: 'instant' });
+        if (how.scrolls && !isInside(this.call(element, 'getBoundingClientRect'))) {
+            this.call(element, 'scrollIntoView', { block: 'center', inline: 'center', behavior: 'instant' });
         }
-        const box = element.getBoundingClientRect(), style = getComputedStyle(element);
+        const box = this.call(element, 'getBoundingClientRect'), style = getComputedStyle(element);
         return {
-            x: box.x + element.clientLeft + parseFloat(style.paddingLeft),
-            y: box.y + element.clientTop + parseFloat(style.paddingTop),
+            x: box.x + this.get(element, 'clientLeft') + parseFloat(style.paddingLeft),
+            y: box.y + this.get(element, 'clientTop') + parseFloat(style.paddingTop),
         };
     },
 
@@ -284,8 +298,9 @@
     // texts are kept here, to be fetched with slice(). urlUnits, textUnits: where to cut the URL and the text of a link.
     collect(want, inline, urlUnits, textUnits) {
         const navigation = performance.getEntriesByType('navigation')[0];
-        const page = { url: location.href, title: document.title.toWellFormed(), status: navigation?.responseStatus ?? 0 };
-        if (want.text) page.text = this.keep('text', document.body ? this.text(document.body) : '', inline);
+        const title = this.get(document, 'title').toWellFormed();
+        const page = { url: location.href, title, status: navigation?.responseStatus ?? 0 };
+        if (want.text) page.text = this.keep('text', this.text(this.get(document, 'body')), inline);
         if (want.html) page.html = this.keep('html', this.markup(), inline);
         if (want.links) page.links = this.links(urlUnits, textUnits);
         if (want.timings && navigation) page.timings = {
@@ -300,8 +315,9 @@
     // The text that an element shows. innerText leaves out shadow roots, so for them its rules are repeated here:
     // https://html.spec.whatwg.org/multipage/dom.html#rendered-text-collection-steps
     text(element) {
-        const hasShadow = [element, ...this.elements(element)].some(one => one.shadowRoot || one instanceof HTMLSlotElement);
-        if (!hasShadow) return element.innerText ?? '';
+        if (!element) return '';
+        const hasShadow = [element, ...this.elements(element)].some(one => this.get(one, 'shadowRoot') || one instanceof HTMLSlotElement);
+        if (!hasShadow) return this.get(element, 'innerText') ?? '';
         const pieces = [];
         this.collectText(element, null, pieces);
         let text = '', breaks = 0, hasSpace = false, isLineStart = true;
@@ -322,10 +338,10 @@
         if (node instanceof Text) return this.collectWords(node, parentStyle, pieces);
         if (!(node instanceof Element)) return;
         const style = getComputedStyle(node), display = style.display, isShown = style.visibility === 'visible';
-        if (display !== 'contents' && !node.checkVisibility()) return;
+        if (display !== 'contents' && !this.call(node, 'checkVisibility')) return;
         const isInline = /^(inline|contents|ruby|math)/.test(display);
-        const isBox = display.startsWith('inline-') || node.matches('img, svg, video, audio, canvas, iframe, embed, object');
-        const breaks = !isShown ? 0 : node.localName === 'p' ? 2 : isInline || /^table-(?!caption)/.test(display) ? 0 : 1;
+        const isBox = display.startsWith('inline-') || this.call(node, 'matches', 'img, svg, video, audio, canvas, iframe, embed, object');
+        const breaks = !isShown ? 0 : this.get(node, 'localName') === 'p' ? 2 : isInline || /^table-(?!caption)/.test(display) ? 0 : 1;
         if (isInline && isBox) pieces.push('');
         if (!isInline || isBox || breaks) pieces.push(breaks);
         if (node instanceof HTMLBRElement && isShown) pieces.push('\n');
@@ -374,14 +390,17 @@
 
     // The text that a screenshot can show, including the values of fields, and frames of the same origin.
     capturedText() {
-        const texts = [document.documentElement ? this.text(document.documentElement) : ''];
+        const texts = [this.text(this.get(document, 'documentElement'))];
         // text() does not work in a frame, because its nodes are instances of that frame's classes.
         const search = root => {
-            if (root.ownerDocument !== document && root !== document) texts.push(root.documentElement?.innerText ?? root.textContent);
-            for (const one of root.querySelectorAll('*')) {
-                const isField = one.matches('input:not([type=password]), textarea');
-                if (isField && one.checkVisibility()) texts.push(one.value, one.placeholder);
-                const inner = one.shadowRoot ?? (one.matches('iframe, frame, object') ? one.contentDocument : null);
+            if (this.get(root, 'ownerDocument') !== document && root !== document) {
+                const top = this.get(root, 'documentElement');
+                texts.push((top && this.get(top, 'innerText')) ?? this.get(root, 'textContent'));
+            }
+            for (const one of this.call(root, 'querySelectorAll', '*')) {
+                const isField = this.call(one, 'matches', 'input:not([type=password]), textarea');
+                if (isField && this.call(one, 'checkVisibility')) texts.push(one.value, one.placeholder);
+                const inner = this.get(one, 'shadowRoot') ?? this.get(one, 'contentDocument');
                 if (inner) search(inner);
             }
         };
@@ -391,10 +410,12 @@
 
     // Open shadow roots appear as <template shadowrootmode="open">.
     markup() {
-        const type = document.doctype ? new XMLSerializer().serializeToString(document.doctype) + '\n' : '';
-        const root = document.documentElement, shadowRoots = this.shadowRoots();
-        if (shadowRoots.length === 0) return type + (root ? root.outerHTML : '');
-        return type + root.cloneNode(false).outerHTML.replace(/<\/[^<]*$/, end => root.getHTML({ shadowRoots }) + end);
+        const doctype = this.get(document, 'doctype');
+        const type = doctype ? new XMLSerializer().serializeToString(doctype) + '\n' : '';
+        const root = this.get(document, 'documentElement'), shadowRoots = this.shadowRoots();
+        if (shadowRoots.length === 0) return type + (root ? this.get(root, 'outerHTML') : '');
+        const tags = this.call(root, 'cloneNode', false).outerHTML;
+        return type + tags.replace(/<\/[^<]*$/, end => this.call(root, 'getHTML', { shadowRoots }) + end);
     },
 
     keep(name, text, inline) {
@@ -414,7 +435,8 @@
 
     // The first thousand links, and the total number.
     links(urlUnits, textUnits) {
-        const links = this.elements(document).filter(one => one instanceof HTMLElement && one.matches('a[href], area[href]'));
+        const links = this.elements(document).filter(one =>
+            one instanceof HTMLElement && this.call(one, 'matches', 'a[href], area[href]'));
         const list = links.slice(0, 1000).map(link => ({
             url: link.href.slice(0, urlUnits).toWellFormed(),
             text: this.text(link).trim().slice(0, textUnits).toWellFormed(),
@@ -424,10 +446,10 @@
 
     // The size of the whole page, in CSS pixels.
     extent() {
-        const root = document.documentElement, body = document.body;
+        const root = this.get(document, 'documentElement'), body = this.get(document, 'body');
         return {
-            width: Math.max(innerWidth, root ? root.scrollWidth : 0),
-            height: Math.max(innerHeight, root ? root.scrollHeight : 0, body ? body.scrollHeight : 0),
+            width: Math.max(innerWidth, root ? this.get(root, 'scrollWidth') : 0),
+            height: Math.max(innerHeight, root ? this.get(root, 'scrollHeight') : 0, body ? this.get(body, 'scrollHeight') : 0),
         };
     },
 })

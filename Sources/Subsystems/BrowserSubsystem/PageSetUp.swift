@@ -1,7 +1,6 @@
 import BrowserPool
 import DevTools
 import FleetModel
-import Synchronization
 
 /// Applies the job's options to a page, before it opens a URL.
 struct PageSetUp {
@@ -30,8 +29,7 @@ struct PageSetUp {
         try await applyLook()
         try await applyCookies()
         guard let headers = use.options.headers, !headers.isEmpty else { return nil }
-        return try await HeaderInjector.open(
-            page.tab, headers, origins: Set(use.urls.compactMap(PageURL.origin)), deadline)
+        return try await HeaderInjector.open(page.tab, headers, urls: use.urls, deadline)
     }
 
     private func applyLook() async throws {
@@ -97,20 +95,20 @@ final class HeaderInjector: Sendable {
 
     /// Adds headers from now on until ``end()``.
     static func open(
-        _ tab: BrowserTab, _ headers: [String: String], origins: Set<String>, _ deadline: Deadline
+        _ tab: BrowserTab, _ headers: [String: String], urls: [String], _ deadline: Deadline
     ) async throws -> HeaderInjector {
         let attach = Target.AttachToTarget(targetId: tab.targetID)
         let id = try await tab.browser.send(attach, within: try deadline.remaining()).sessionId
         let session = tab.session.connection.session(id)
-        let gate = HeaderInjector(session, headers, origins)
+        let gate = HeaderInjector(session, headers, urls)
         // Intercept all requests, because a redirected request keeps the headers that were added before.
         let enable = Fetch.Enable(patterns: [Fetch.Enable.Pattern("*")])
         try await session.send(enable, within: try deadline.remaining())
         return gate
     }
 
-    private init(_ session: DevToolsSession, _ headers: [String: String], _ origins: Set<String>) {
-        let trusted = TrustedRequests(origins: origins)
+    private init(_ session: DevToolsSession, _ headers: [String: String], _ urls: [String]) {
+        let trusted = TrustedRequests(urls: urls)
         subscription = session.observe([RequestStopped.method]) { message in
             // Without its id, the request cannot be continued. It ends with the page.
             guard let stopped = try? message.decode(RequestStopped.self) else { return }
@@ -130,27 +128,5 @@ final class HeaderInjector: Sendable {
         var headers = request.headers.filter { !names.contains($0.key.lowercased()) }
         if isTrusted { headers.merge(added) { _, mine in mine } }
         return headers.map { ContinueRequest.Header(name: $0.key, value: $0.value) }.sorted { $0.name < $1.name }
-    }
-}
-
-/// The requests of a page that have only been at the job's own origins.
-final class TrustedRequests: Sendable {
-    /// Beyond this number all are forgotten. A redirect of a forgotten request gets no headers.
-    private static let countMax = 100_000
-
-    private let origins: Set<String>
-    private let ids = Mutex<Set<String>>([])
-
-    init(origins: Set<String>) { self.origins = origins }
-
-    /// Whether the request gets the job's headers. Call it once for each request and each redirect.
-    func admit(_ stopped: RequestStopped) -> Bool {
-        ids.withLock { ids in
-            if let previous = stopped.redirectedRequestId, ids.remove(previous) == nil { return false }
-            guard let origin = PageURL.origin(stopped.request.url), origins.contains(origin) else { return false }
-            if ids.count == Self.countMax { ids = [] }
-            ids.insert(stopped.requestId)
-            return true
-        }
     }
 }

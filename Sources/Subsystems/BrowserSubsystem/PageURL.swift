@@ -41,6 +41,17 @@ enum PageURL {
         return (isSecure ? "https://" : "http://") + (host.hasSuffix(own) ? String(host.dropLast(own.count)) : host)
     }
 
+    /// A URL in a form that is the same before and after a browser has escaped it and removed its fragment.
+    static func comparable(_ text: String) -> String? {
+        guard let origin = origin(text), let start = text.firstRange(of: "://")?.upperBound else { return nil }
+        let rest = text[start...].drop { !"/?#".contains($0) }.prefix { $0 != "#" }
+        let escaped = rest.utf8.map { byte -> String in
+            let isEscaped = byte > 0x7e || "\"'<>^`{|}".utf8.contains(byte)
+            return isEscaped ? "%" + String(byte, radix: 16, uppercase: true) : String(Unicode.Scalar(byte))
+        }
+        return origin + (rest.hasPrefix("/") ? "" : "/") + escaped.joined()
+    }
+
     /// The host without port and brackets.
     static func host(_ text: String) -> String? {
         guard let origin = origin(text), let start = origin.firstRange(of: "://")?.upperBound else { return nil }

@@ -204,7 +204,7 @@ struct ScriptRun: Sendable {
             outcome.picture = try await access.screenshot(
                 capture, of: page, options, "-\(index + 1).png", writer, deadline)
         case .pdf(let capture):
-            outcome.pdf = try await access.pdf(capture, of: page, options, "-\(index + 1).pdf", writer, deadline)
+            outcome.pdf = try await access.pdf(capture, of: page, "-\(index + 1).pdf", writer, deadline)
         case .upload(let selector, let files):
             try await page.wait(for: selector, .attached, in: frame, deadline)
             let paths = try await access.copy(files, to: exchange)

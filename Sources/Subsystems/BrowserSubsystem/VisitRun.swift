@@ -72,7 +72,7 @@ struct VisitRun: Sendable {
             output.screenshot = try await access.screenshot(capture, of: page, options, ".png", writer, deadline)
         }
         if let capture = parameters.pdf {
-            output.pdf = try await access.pdf(capture, of: page, options, ".pdf", writer, deadline)
+            output.pdf = try await access.pdf(capture, of: page, ".pdf", writer, deadline)
         }
         return output
     }

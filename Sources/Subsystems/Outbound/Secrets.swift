@@ -27,6 +27,8 @@ package struct Secrets: Sendable {
     /// No secrets.
     package init() {}
 
+    package var isEmpty: Bool { secrets.isEmpty }
+
     /// - Parameters:
     ///   - entries: `NAME=SOURCE TARGET…`. Errors do not quote them, because somebody may have written a value there.
     ///   - read: returns the value of a source.
@@ -103,7 +105,9 @@ package struct Secrets: Sendable {
         guard let templates, !templates.isEmpty else { return }
         let plain = Array((headers ?? [:]).keys)
         try check(templates, beside: plain)
-        if let name = templates.keys.first(where: { !HeaderRules.staysWithOrigin($0) }) {
+        // A browser keeps Referer after a redirect, and shows it to scripts as `document.referrer`.
+        if let name = templates.keys.first(where: { !HeaderRules.staysWithOrigin($0) || $0.lowercased() == "referer" })
+        {
             throw InvalidParameters("'\(name)' cannot have a secret, because it follows redirects; use another header")
         }
         // A server that serves several sites chooses one by this header.

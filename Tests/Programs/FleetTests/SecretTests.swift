@@ -64,6 +64,17 @@ struct SecretTests {
             "network.download.v1",
             #"{"url":"http://HOST/leak?url=http://OTHER/reverse?text=",HEADER,"path":"data:leaked"}"#, "succeeded"
         ),
+        (
+            "browser.visit.v1",
+            visit("document.body.innerHTML = `<form><input name=matches><input name=shadowRoot value=${s}></form>`"),
+            "secret.on-page"
+        ),
+        // The job names no secret, but the page shows one.
+        (
+            "browser.visit.v1",
+            #"{"url":"http://HOST/echo","evaluate":"document.body.append('hunter' + '2-and-more')","screenshot":{}}"#,
+            "secret.on-page"
+        ),
     ]
 
     /// The payload of a visit that runs a script, in which `s` is the secret.

@@ -76,7 +76,7 @@ struct PageURLTests {
 
     @Test("Headers are added only for the job's origins, and removed from redirects to others")
     func headers() {
-        let trusted = TrustedRequests(origins: ["http://a.example"])
+        let trusted = TrustedRequests(urls: ["http://a.example"])
         func sent(_ url: String, _ own: [String: String]) -> [String: String] {
             let stopped = RequestStopped(requestId: url, request: RequestStopped.Request(url: url, headers: own))
             let headers = HeaderInjector.headers(
@@ -86,5 +86,28 @@ struct PageURLTests {
         #expect(sent("http://a.example/x", ["Accept": "*/*"]) == ["Accept": "*/*", "X-Secret": "s"])
         #expect(sent("http://a.example:81/x", ["Accept": "*/*"]) == ["Accept": "*/*"])
         #expect(sent("http://b.example/", ["x-secret": "s", "Accept": "*/*"]) == ["Accept": "*/*"])
+    }
+
+    @Test(
+        "After a document of another origin, a request must prove that the job or its origin started it",
+        arguments: [
+            ("GET Document http://a/?q=%C3%BC", [:], true), ("POST Document http://a/?q=%C3%BC", [:], false),
+            ("GET Document http://a/x", [:], false), ("GET Document http://a/x", ["Referer": "http://e/"], false),
+            ("GET Document http://a/x", ["Referer": "http://a/"], true), ("POST XHR http://a/x", [:], false),
+            ("POST XHR http://a/x", ["Referer": "http://a/", "Origin": "http://a"], true),
+            ("GET Script http://a/x", ["Referer": "http://a/", "Origin": "http://e"], false),
+            ("GET Image http://a/x", ["Referer": "http://a/style.css"], false),
+        ] as [(String, [String: String], Bool)])
+    func sources(_ line: String, _ headers: [String: String], _ isAdmitted: Bool) {
+        let trusted = TrustedRequests(urls: ["http://A:80?q=ü#top"])
+        func admit(_ line: String, _ headers: [String: String]) -> Bool {
+            let words = line.split(separator: " ").map(String.init)
+            let request = RequestStopped.Request(url: words[2], headers: headers, method: words[0])
+            return trusted.admit(
+                RequestStopped(requestId: line, request: request, frameId: "top", resourceType: words[1]))
+        }
+        #expect(admit("GET Document http://a/first", [:]))
+        #expect(!admit("GET Document http://e/", [:]))
+        #expect(admit(line, headers) == isAdmitted)
     }
 }

@@ -24,6 +24,16 @@ extension BrowserTests {
             #expect(output.text.text.string ?? "no text" == output.value.string)
         }
 
+        @Test("Fields with names such as childNodes do not break reading or clicking a form")
+        func namedFields() async throws {
+            let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
+            let output = try await fixture.visit(
+                VisitParameters(url: server.url("named-fields"), want: [.text, .links, .html]))
+            #expect(output.text.text.string == "A\nshadow")
+            #expect(output.links.count == 1)
+            _ = try await fixture.script(server.url("named-fields"), .click(selector: "form", count: 1))
+        }
+
         @Test("Steps find, wait for and use elements in open shadow roots")
         func steps() async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)

@@ -55,7 +55,7 @@ struct OutboundTests {
         try Secrets.check(["Authorization": "Bearer {s}"], headers: ["Accept": "*/*"])
         for (templates, headers) in [
             (["User-Agent": "{s}"], [:]), (["A": "{s}"], ["host": "evil.test"]), (["A": "{s}"], ["a": "b"]),
-            (["A": "s"], [:]), (["A": "{s}{s}"], [:]),
+            (["A": "s"], [:]), (["A": "{s}{s}"], [:]), (["Referer": "{s}"], [:]),
         ] {
             #expect(throws: InvalidParameters.self) { try Secrets.check(templates, headers: headers) }
         }
