@@ -849,13 +849,13 @@ components:
       pattern: ^[^\u0000-\u001f\u007f]+$
       examples: [morning]
     api.batch.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: makes many HTTP calls, several at a time; the output has the result of each
       properties:
         calls:
           description: 1 to 500 calls, with the parameters of api.request.v1
           items:
-            additionalProperties: true
+            additionalProperties: false
             properties:
               body: {description: sent unchanged, type: string}
               expected_status:
@@ -947,7 +947,7 @@ components:
       required: [calls, failed, succeeded]
       type: object
     api.request.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: makes one HTTP call; the response is the output
       properties:
         body: {description: sent unchanged, type: string}
@@ -1006,17 +1006,17 @@ components:
       required: [bytes, duration_ms, headers, status]
       type: object
     browser.script.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: 'runs steps in a browser: open, click, type, read; returns the result of each'
       properties:
         page:
-          additionalProperties: true
+          additionalProperties: false
           description: how to request and show the page
           properties:
             cookies:
               description: set before the first request
               items:
-                additionalProperties: true
+                additionalProperties: false
                 properties:
                   domain: {type: string}
                   http_only: {type: boolean}
@@ -1051,7 +1051,7 @@ components:
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
-              additionalProperties: true
+              additionalProperties: false
               description: 1280 × 720 when absent
               properties:
                 height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
@@ -1070,7 +1070,7 @@ components:
         steps:
           description: 1 to 200 steps, run in order
           items:
-            additionalProperties: true
+            additionalProperties: false
             properties:
               background: {description: print background colours and images; true when absent, type: boolean}
               clear: {description: 'type: clear the field first', type: boolean}
@@ -1211,20 +1211,20 @@ components:
       required: [duration_ms, final_url, report, steps, title]
       type: object
     browser.visit.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: opens a web page in a browser; returns text, links, a screenshot and so on
       properties:
         evaluate: {description: 'JavaScript, evaluated in the page; a promise is awaited, the value must be JSON', maxLength: 262144,
           type: string}
         fail_on_status: {description: whether a status of 400 or higher fails the job, type: boolean}
         page:
-          additionalProperties: true
+          additionalProperties: false
           description: how to request and show the page
           properties:
             cookies:
               description: set before the first request
               items:
-                additionalProperties: true
+                additionalProperties: false
                 properties:
                   domain: {type: string}
                   http_only: {type: boolean}
@@ -1259,7 +1259,7 @@ components:
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
-              additionalProperties: true
+              additionalProperties: false
               description: 1280 × 720 when absent
               properties:
                 height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
@@ -1270,7 +1270,7 @@ components:
               type: object
           type: object
         pdf:
-          additionalProperties: true
+          additionalProperties: false
           description: print the page to a PDF file
           properties:
             background: {description: print background colours and images; true when absent, type: boolean}
@@ -1286,7 +1286,7 @@ components:
           items: {maximum: 599, minimum: 202, type: integer}
           type: array
         screenshot:
-          additionalProperties: true
+          additionalProperties: false
           description: take a screenshot, as a PNG file
           properties:
             file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', type: string}
@@ -1434,7 +1434,7 @@ components:
       required: [duration_ms, final_url, report, title]
       type: object
     file.append.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: appends to a file, once per key
       properties:
         content: {description: 'text to write, as UTF-8; give either this or content_base64', type: string}
@@ -1458,7 +1458,7 @@ components:
       required: [bytes, length, offset, path, repeated]
       type: object
     file.copy.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: copies a file; the copy appears complete or not at all
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
@@ -1484,7 +1484,7 @@ components:
       required: [bytes, from, repeated, to]
       type: object
     file.delete.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: deletes a file or a directory
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
@@ -1505,7 +1505,7 @@ components:
       required: [path, removed]
       type: object
     file.hash.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: computes the checksum of a file
       properties:
         algorithm:
@@ -1529,7 +1529,7 @@ components:
       required: [algorithm, bytes, digest, path]
       type: object
     file.list.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: lists a directory, by pattern and depth, in pages
       properties:
         cursor: {description: next_cursor of the previous page, maxLength: 4000, type: string}
@@ -1569,7 +1569,7 @@ components:
       required: [entries, path]
       type: object
     file.move.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: moves or renames a file
       properties:
         exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
@@ -1594,7 +1594,7 @@ components:
       required: [bytes, copied, from, repeated, to]
       type: object
     file.parse-json.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: reads the value at a JSON pointer from a JSON document, or from each line of NDJSON
       properties:
         format:
@@ -1628,7 +1628,7 @@ components:
       required: [bytes_read, path]
       type: object
     file.parse-xml.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: finds what an XPath matches in an XML document
       properties:
         limit: {description: maximum number of findings, minimum: 1, type: integer}
@@ -1663,7 +1663,7 @@ components:
       required: [bytes_read, findings, matches, more, path]
       type: object
     file.read.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: reads a file, or a part of it, as text or in Base64
       properties:
         encoding:
@@ -1690,7 +1690,7 @@ components:
       required: [bytes, encoding, length, offset, path]
       type: object
     file.stat.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: returns type, size, time and permissions of a file or directory
       properties:
         path: {description: 'ROOT:PATH, such as data:lessons/1.json', maxLength: 4000, type: string}
@@ -1714,7 +1714,7 @@ components:
       required: [exists, path]
       type: object
     file.write.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: writes a file; it appears complete or not at all
       properties:
         content: {description: 'text to write, as UTF-8; give either this or content_base64', type: string}
@@ -1769,7 +1769,7 @@ components:
       required: [embedded, refused]
       type: object
     memory.search.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: finds memories of a user
       properties:
         limit: {description: 10 when absent, maximum: 100, minimum: 1, type: integer}
@@ -1835,7 +1835,7 @@ components:
       required: [memories, mode]
       type: object
     memory.store.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: stores a memory of a user
       properties:
         content: {description: one fact or event, maxLength: 8000, type: string}
@@ -1889,7 +1889,7 @@ components:
       required: [created, memory]
       type: object
     network.download.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: downloads a file over HTTP, verifies it, and resumes after interruptions
       properties:
         bytes_per_second: {description: bandwidth limit of this download, maximum: 10000000000, minimum: 1024, type: integer}
@@ -1935,7 +1935,7 @@ components:
       required: [bytes, bytes_per_second, path, requests, resumed_bytes, sha256, status, transfer_ms]
       type: object
     network.probe.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: connects to a server; returns the connection times and the TLS certificate
       properties:
         host: {description: a name or an address, maxLength: 254, type: string}
@@ -1989,7 +1989,7 @@ components:
       required: [host, port, reachable, resolve_ms]
       type: object
     network.resolve.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: looks up DNS records; answers are cached for their TTL
       properties:
         fresh: {description: ignore the cached answer; false when absent, type: boolean}
@@ -2035,7 +2035,7 @@ components:
       required: [answers, duration_ms, name]
       type: object
     process.run-once.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: runs a program that must not be run again after an interruption
       properties:
         arguments:
@@ -2054,7 +2054,7 @@ components:
           type: array
         grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
         limits:
-          additionalProperties: true
+          additionalProperties: false
           description: limits below those of the worker; larger values are reduced
           properties:
             cpu_seconds: {description: processor time of each process, minimum: 1, type: integer}
@@ -2126,7 +2126,7 @@ components:
       required: [duration_ms, exit, max_resident_bytes, stderr, stdout, strays, system_ms, user_ms]
       type: object
     process.run.v1:
-      additionalProperties: true
+      additionalProperties: false
       description: runs a program with limits; returns its output and exit status
       properties:
         arguments:
@@ -2145,7 +2145,7 @@ components:
           type: array
         grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
         limits:
-          additionalProperties: true
+          additionalProperties: false
           description: limits below those of the worker; larger values are reduced
           properties:
             cpu_seconds: {description: processor time of each process, minimum: 1, type: integer}
