@@ -136,7 +136,7 @@ struct BacklogCommandTests {
             }
             try await store.setMode(.fair, of: "test")
             try await store.seedBacklog("a1", "a2", "a3", subject: "acme")
-            try await expect("a3", "no-taker", "no live worker runs test.work.v1")
+            try await expect("a3", "no-taker", "no worker serves test")
             let worker = try await ledger.worker()
             try await expect("a3", "ready", "2 jobs of its subject and type ahead")
             try await store.seedBacklog("b1", subject: "bolt")
