@@ -69,6 +69,9 @@ def filter_failure(context, failure, case, response):
     order_rules = "needs the mode fair", "the name of a group must be", "cannot be urgent", "at least its quiet time"
     if response.status_code == 422 and any(map(response.text.count, order_rules)):
         return False
+    # A job has one expiry, which must be after its delay.
+    if response.status_code == 422 and any(map(response.text.count, ("as a duration, not both", "expire during its delay"))):
+        return False
     # Names count bytes, the parts of a type have their own limits, and a limit needs a member that is not too small.
     control_rules = "bytes without spaces", "is not a type or a subsystem", "give a rate", "the rate must be", "a subject can have"
     if response.status_code in (400, 422) and any(map(response.text.count, control_rules)):
