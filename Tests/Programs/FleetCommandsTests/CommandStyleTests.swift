@@ -51,6 +51,8 @@ struct CommandStyleTests {
                 #expect(arguments.contains { $0.kind == "flag" && $0.name == "json" }, "\(command.path) needs --json")
             }
             for option in arguments where option.kind == "option" && option.valueName != "duration" {
+                // An option such as --expires-at is a point in time, and not a duration.
+                if option.name.hasSuffix("-at") { continue }
                 let help = option.abstract?.lowercased() ?? ""
                 let isTime =
                     times.contains(option.name) || units.contains(option.valueName ?? "")
