@@ -56,7 +56,7 @@ struct RefusalTests {
             var message = AMQPMessage(
                 exchange: FleetBroker.jobsExchange, routingKey: sound.routingKey, properties: sound.properties,
                 body: sound.body)
-            message.properties.headers[JobHeader.attemptsMax] = .string("5")
+            message.properties.headers[JobHeader.attemptsMax] = .string("five")
             try await fleet.publish([message])
             #expect(try await fleet.dead(1)[0].properties.headers[JobHeader.reason] == .string("malformed"))
             message.properties = sound.properties
