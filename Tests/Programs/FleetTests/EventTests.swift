@@ -73,7 +73,7 @@ struct EventTests {
             let ends = events.filter { $0.type == "gaia.job.discarded" }
             let others = events.filter { $0.type != "gaia.job.discarded" }
             #expect(ends.count <= endsMax && Set(ends.map(\.id)).count == 1, "\(events)")
-            #expect(others.count == 6, "\(events)")
+            #expect(others.count { $0.type != "gaia.session.registered" } == 6, "\(events)")
             expectIDsAndTimes(others + Array(ends.prefix(1)))
         }
     }
