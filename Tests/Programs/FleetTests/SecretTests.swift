@@ -77,7 +77,7 @@ struct SecretTests {
         ),
     ]
 
-    /// The payload of a visit that runs a script, in which `s` is the secret.
+    /// Returns the payload of a browser job that runs `script`. The script can read the secret from the variable `s`.
     private static func visit(_ script: String, _ members: String = #""screenshot":{}"#) -> String {
         let start = "const s = document.body.textContent.match(/Bearer ([a-z0-9-]+)/)[1]"
         return #"{"url":"http://HOST/echo","page":{HEADER},"evaluate":"{ \#(start); \#(script); 1 }",\#(members)}"#
