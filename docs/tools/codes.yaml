@@ -34,7 +34,7 @@ jobs:
   step.undecodable: [permanent, "A recorded result no longer fits its type. Accept the old form, or use `gaia job replay KEY --from STEP`."]
   task.invalid: [permanent, The payload is not a valid task for a session.]
   timeout: [transient, "The attempt took longer than the type allows, or a pull worker reported no progress for that long."]
-  too-old: [permanent, "The handler still postpones the job at its maximum age (`worker.retry_age_s`, or that of the type)."]
+  too-old: [permanent, "The handler still postpones the job at its maximum age (a week, or that of the type)."]
   worker-lost: [transient, "The worker was lost while it ran the job. The kind is `unsafe` if the job must not be repeated."]
   workflow.invalid: [permanent, "A handler enqueued an invalid job, used another job's key, made a cycle, or read an output of another form."]
   workflow.unavailable: [transient, "The database did not answer, or the job in `before` does not exist yet."]

@@ -108,20 +108,25 @@ def commands_page(programs: list[dict[str, Any]]) -> Blocks:
 
 
 def settings_page(settings: list[dict[str, Any]]) -> Blocks:
-    groups: dict[str, list[list[str]]] = {}
-    for entry in settings:
-        names = f"{code(entry['setting'])}<br>{code(entry['variable'])}"
-        groups.setdefault(entry["setting"].split(".")[0], []).append([names, code(entry["default"]), prose(entry["meaning"])])
+    def listed(entries: list[dict[str, Any]]) -> str:
+        rows = ([f"{code(e['setting'])}<br>{code(e['variable'])}", code(e["default"]), prose(e["meaning"])] for e in entries)
+        return table(["setting and variable", "default", "meaning"], rows)
+
+    main = settings[:20]
+    groups: dict[str, list[dict[str, Any]]] = {}
+    for entry in settings[20:]:
+        groups.setdefault(entry["setting"].split(".")[0], []).append(entry)
     yield NOTICE.format("`gaia settings`")
     yield "# Settings"
     yield (
         "Settings come from a YAML file, which you name with `--config` or `GAIA_CONFIG`. Environment variables override the "
         "file.\n[configs/gaia.yaml](../../configs/gaia.yaml) is such a file, with all defaults and with examples."
     )
-    yield " · ".join(map(link, sorted(groups)))
+    yield from ("## The twenty that matter most", listed(main), "## The others", " · ".join(map(link, sorted(groups))))
     for name in sorted(groups):
-        yield f"## {name}"
-        yield table(["setting and variable", "default", "meaning"], groups[name])
+        yield from (f"### {name}", listed(groups[name]))
+        if above := [entry["setting"] for entry in main if entry["setting"].startswith(f"{name}.")]:
+            yield f"See also {code(*above)} [above](#the-twenty-that-matter-most)."
 
 
 def metrics_page() -> Blocks:

@@ -99,11 +99,8 @@ package struct CurlProtocols: OptionSet, Sendable, Hashable {
 package struct CurlTLSOptions: Sendable, Hashable {
     /// PEM file with the trusted certificate authorities. It *replaces* the system's.
     package var caFile: String?
-    /// Whether to verify the certificate. Switch it off only for your own server in your own network.
-    package var verify: Bool
 
-    package init(caFile: String? = nil, verify: Bool = true) {
+    package init(caFile: String? = nil) {
         self.caFile = caFile
-        self.verify = verify
     }
 }

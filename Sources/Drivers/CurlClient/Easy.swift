@@ -148,8 +148,8 @@ final class Easy {
 
     private func setTLS(_ tls: CurlTLSOptions) throws(CurlError) {
         try handle.set(CURLOPT_SSLVERSION, Int(CURL_SSLVERSION_TLSv1_2))
-        try handle.set(CURLOPT_SSL_VERIFYPEER, tls.verify ? 1 : 0)
-        try handle.set(CURLOPT_SSL_VERIFYHOST, tls.verify ? 2 : 0)
+        try handle.set(CURLOPT_SSL_VERIFYPEER, 1)
+        try handle.set(CURLOPT_SSL_VERIFYHOST, 2)
         guard let file = tls.caFile else { return }
         try handle.set(CURLOPT_CAINFO, file)
         // Otherwise the system's certificate authorities would still be trusted too.

@@ -212,7 +212,7 @@ package struct AtomicFile: ~Copyable, Sendable {
     ///
     /// - Throws: ``FileError/Reason/exists`` or ``FileError/Reason/notFound`` if the target is not as `placement` requires;
     ///   ``FileError/Reason/busy`` if a later attempt has deleted the temporary file.
-    package mutating func commit(_ placement: Placement, syncing: Bool = true) throws(FileError) {
+    package mutating func commit(_ placement: Placement) throws(FileError) {
         try trim()
         try temporary.setPermissions(try permissions(placement))
         do {
@@ -221,7 +221,7 @@ package struct AtomicFile: ~Copyable, Sendable {
             throw FileError(.busy, "\(path)", "was not written, because a later attempt of the job has started")
         }
         isPlaced = true
-        if syncing { try directory.sync() }
+        try directory.sync()
     }
 
     /// Like ``commit(_:syncing:)``, but moves a file that was written elsewhere in the file system, in place of the temporary file.

@@ -8,12 +8,9 @@ package final class FileRoots: Sendable {
         /// Whether to follow symbolic links that stay under their root. Links that lead out are always refused. With this setting
         /// a file can have several paths, and so several locks.
         package var followsSymlinks: Bool
-        /// Whether to allow reading and appending to files with several hard links. Another link may be outside of the root.
-        package var allowsHardLinks: Bool
 
-        package init(followsSymlinks: Bool = false, allowsHardLinks: Bool = false) {
+        package init(followsSymlinks: Bool = false) {
             self.followsSymlinks = followsSymlinks
-            self.allowsHardLinks = allowsHardLinks
         }
     }
 
@@ -66,7 +63,7 @@ package final class FileRoots: Sendable {
     /// Opens a directory.
     package func directory(_ path: RootedPath, for use: Use = .reading) throws(FileError) -> RootedDirectory {
         if use == .writing { try checkWritable(path) }
-        return RootedDirectory(try resolve(path, O_RDONLY | O_DIRECTORY | lastLinkFlag), path, rules)
+        return RootedDirectory(try resolve(path, O_RDONLY | O_DIRECTORY | lastLinkFlag), path)
     }
 
     /// Opens the directory that contains the entry of `path`.
@@ -150,7 +147,7 @@ package final class FileRoots: Sendable {
 
     /// Opens a directory that the worker may be unable to list.
     private func searchable(_ path: RootedPath) throws(FileError) -> RootedDirectory {
-        RootedDirectory(try resolve(path, gaia_open_path_only | O_DIRECTORY | lastLinkFlag), path, rules)
+        RootedDirectory(try resolve(path, gaia_open_path_only | O_DIRECTORY | lastLinkFlag), path)
     }
 
     private var lastLinkFlag: Int32 { rules.followsSymlinks ? 0 : O_NOFOLLOW }
@@ -176,25 +173,23 @@ package final class FileRoots: Sendable {
     }
 
     private func regular(_ descriptor: consuming Descriptor, _ subject: String) throws(FileError) -> Descriptor {
-        try rules.check(try FileStatus(of: descriptor, subject), subject)
+        try FileStatus(of: descriptor, subject).checkRegular(subject)
         return descriptor
     }
 }
 
-extension FileRoots.Rules {
+extension FileStatus {
     /// - Throws: unless it is a regular file with a single hard link.
-    func check(_ status: FileStatus, _ subject: String) throws(FileError) {
-        switch status.kind {
+    func checkRegular(_ subject: String) throws(FileError) {
+        switch kind {
         case .file: break
         case .directory: throw FileError(errno: EISDIR, subject)
         case .symlink: throw FileError(errno: ELOOP, subject)
         case .other: throw FileError(errno: ENXIO, subject)
         }
-        if status.linkCount > 1 && !allowsHardLinks {
+        if linkCount > 1 {
             throw FileError(
-                .hardLinked, subject,
-                "has \(status.linkCount) hard links, and another may be outside of the root; copy it, or set file.hard_links"
-            )
+                .hardLinked, subject, "has \(linkCount) hard links, and another may be outside of the root; copy it")
         }
     }
 }

@@ -91,20 +91,16 @@ package final class FileSink: Sendable {
 
     /// Moves the finished file to its path.
     ///
-    /// - Parameters:
-    ///   - syncing: whether the file must survive a power failure.
-    ///   - confirm: called when everything is written, right before the rename. If it throws, the file is deleted.
+    /// - Parameter confirm: called when everything is written, right before the rename. If it throws, the file is deleted.
     package func finish(
-        _ placement: AtomicFile.Placement = .any, syncing: Bool = true, confirm: () async throws -> Void
+        _ placement: AtomicFile.Placement = .any, confirm: () async throws -> Void
     ) async throws -> FileReference {
         if parts.withLock({ $0?.filter != nil }) { try await write([], isLast: true) }
-        if syncing {
-            try await threads.run { [self] in
-                try parts.withLock { parts in
-                    guard var open = parts.take() else { throw ended }
-                    try open.file.sync()
-                    parts = consume open
-                }
+        try await threads.run { [self] in
+            try parts.withLock { parts in
+                guard var open = parts.take() else { throw ended }
+                try open.file.sync()
+                parts = consume open
             }
         }
         do {
@@ -116,7 +112,7 @@ package final class FileSink: Sendable {
         return try await threads.run { [self] in
             try parts.withLock { parts in
                 guard var open = parts.take() else { throw ended }
-                try open.file.commit(placement, syncing: syncing)
+                try open.file.commit(placement)
                 let bytes = open.file.bytes
                 return FileReference(path: "\(path)", bytes: bytes, sha256: open.digest.hexadecimal())
             }

@@ -6,12 +6,10 @@ import Glibc
 package struct RootedDirectory: ~Copyable, Sendable {
     package let path: RootedPath
     let descriptor: Descriptor
-    let rules: FileRoots.Rules
 
-    init(_ descriptor: consuming Descriptor, _ path: RootedPath, _ rules: FileRoots.Rules) {
+    init(_ descriptor: consuming Descriptor, _ path: RootedPath) {
         self.descriptor = descriptor
         self.path = path
-        self.rules = rules
     }
 
     /// The status of an entry, not following symbolic links. Nil if it does not exist.
@@ -47,7 +45,7 @@ package struct RootedDirectory: ~Copyable, Sendable {
             openat(descriptor.number, entry, flags | O_NONBLOCK | O_NOFOLLOW | O_NOCTTY | O_CLOEXEC, mode)
         }
         let file = Descriptor(number)
-        try rules.check(try FileStatus(of: file, subject(name)), subject(name))
+        try FileStatus(of: file, subject(name)).checkRegular(subject(name))
         return RegularFile(file, path.appending(name))
     }
 
@@ -57,7 +55,7 @@ package struct RootedDirectory: ~Copyable, Sendable {
         let number = try checked(subject(name)) {
             openat(descriptor.number, entry, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
         }
-        return RootedDirectory(Descriptor(number), path.appending(name), rules)
+        return RootedDirectory(Descriptor(number), path.appending(name))
     }
 
     /// - Returns: false if it exists already.

@@ -121,9 +121,18 @@ public struct FleetConfiguration: SettingGroup {
         FleetConfiguration.self, SharedSettings.self, WorkerSettings.self,
     ]
 
-    /// All settings of a program, in the order of the settings file.
+    /// The twenty settings that most deployments set.
+    package static let mainKeys = [
+        "amqp.url", "amqp.password_file", "database.url", "database.password_file", "database.pool_size",
+        "management.url", "worker.subsystems", "worker.slots.default", "worker.drain_ms", "worker.secrets",
+        "features.off", "http.listen", "admin.listen", "admin.token_file", "log.level", "log.format",
+        "retention.succeeded_hours", "api.allow", "file.roots", "process.executables",
+    ]
+
+    /// All settings of a program. Those of ``mainKeys`` come first.
     package static func descriptions(_ groups: [any SettingGroup.Type] = []) -> [SettingDescription] {
-        SettingValues.descriptions(ownGroups + groups)
+        let all = SettingValues.descriptions(ownGroups + groups)
+        return mainKeys.compactMap { key in all.first { $0.key == key } } + all.filter { !mainKeys.contains($0.key) }
     }
 
     /// The comments of the sections in the settings file.

@@ -50,6 +50,7 @@ package struct DispatcherConfiguration: Sendable {
 
 /// The settings `dispatcher.…` and `retention.…`.
 package struct DispatcherSettings: SettingGroup {
+    /// How often the leader looks for due jobs and dead workers.
     package var poll: Duration = .milliseconds(200)
     /// It must be longer than a healthy worker takes to connect again. Otherwise a short interruption of the database would fence
     /// the whole fleet.
@@ -64,8 +65,6 @@ package struct DispatcherSettings: SettingGroup {
     ]
 
     package static let settings: [Setting<DispatcherSettings>] = [
-        .duration(
-            "dispatcher.poll_ms", \.poll, 10...60_000, "How often the leader looks for due jobs and dead workers."),
         .duration(
             "dispatcher.grace_ms", \.grace, 0...60_000,
             "How long a worker may be without its advisory lock before its jobs go to others."),

@@ -75,7 +75,7 @@ public enum Settlement: Sendable, Equatable {
                 JobFailure(
                     failure.kind, code: failure.code,
                     message: "\(failure.message); not retried, because the job would be older than \(ageMax) by then "
-                        + "(worker.retry_age_s, or the maximum age of its type)"))
+                        + "(the maximum age of its type)"))
         }
         func bounded(_ pause: Duration) -> Duration {
             min(max(pause, age / Self.ageDivisor, Self.pauseMin), Self.pauseMax)
@@ -92,9 +92,7 @@ public enum Settlement: Sendable, Equatable {
                 ? .discard(
                     JobFailure(
                         .permanent, code: "too-old",
-                        message:
-                            "its handler still postpones it at the maximum age of \(ageMax) (worker.retry_age_s, or the "
-                            + "maximum age of its type)"))
+                        message: "its handler still postpones it after \(ageMax), the maximum age of its type"))
                 : .snooze(delay: delay)
         case .failed(let failure):
             switch failure.kind {

@@ -8,7 +8,7 @@ public struct RetryPolicy: Sendable, Equatable {
     /// The maximum number of attempts, at least 1.
     public var attemptsMax: Int
     /// The maximum age of a job, counted from its first claim. An older job is not retried. This also ends throttling and
-    /// snoozing, which use no attempts. If nil, the worker's setting `worker.retry_age_s` applies.
+    /// snoozing, which use no attempts. If nil, it is a week.
     public var ageMax: Duration?
     /// The shortest pause after a failure. Workers set it if the job's message has its own backoff.
     package var pauseMin: Duration = .zero

@@ -123,10 +123,6 @@ package struct WorkerSettings: SettingGroup {
             "worker.slow_ms", \.slow, 1...86_400_000,
             "A job with a subject (header x-gaia-subject) that takes longer causes the event subject.slow. The time counts from the first "
                 + "claim, or from the due time."),
-        .duration(
-            "worker.retry_age_s", \.retryAgeMax, 1...31_536_000,
-            "A job that is older, counted from its first claim, is not retried. This also ends jobs that use no attempts "
-                + "because of throttling (429 with Retry-After), limits or postponing handlers."),
         .text(
             "worker.release", \.release, example: "1.4.0",
             "Your name for the program that the worker runs, such as a version or a commit. gaia status and the history show it."

@@ -52,9 +52,8 @@ package struct GatewayFeature: Feature {
         [GatewayCommand.self, ServiceCommand.self, RouteCommand.self]
     }
 
-    package func duties(_ context: DutyContext, settings: FleetConfiguration) throws -> [any Duty] {
-        let doubtfulTime = try settings.settings(RegistrySettings.self).doubtfulTime
-        return [RegistryDuty(store: context.store, doubtfulTime: doubtfulTime, logger: context.logger)]
+    package func duties(_ context: DutyContext, settings _: FleetConfiguration) -> [any Duty] {
+        [RegistryDuty(store: context.store, logger: context.logger)]
     }
 
     package func services(beside process: FleetProcess) throws -> [any Service] { [try SelfRegistration(process)] }

@@ -14,7 +14,8 @@ package struct GatewaySettings: SettingGroup {
     package var bodyBytesMax = 4 << 20
     package var requestTimeout: Duration = .seconds(10)
     package var silenceTimeout: Duration = .seconds(120)
-    package var drainTimeout: Duration = .seconds(20)
+    /// How long open requests can go on after SIGTERM.
+    package let drainTimeout: Duration = .seconds(20)
     package var logsRequests = true
     package var tlsFile: String?
 
@@ -67,8 +68,6 @@ package struct GatewaySettings: SettingGroup {
         .duration(
             "gateway.silence_ms", \.silenceTimeout, 100...86_400_000,
             "How long an instance can be silent, before or during its response."),
-        .duration(
-            "gateway.drain_ms", \.drainTimeout, 0...3_600_000, "How long open requests can go on after SIGTERM."),
         .flag(
             "gateway.access_log", \.logsRequests, "Whether HAProxy writes a line to standard output for each request."),
         .file(

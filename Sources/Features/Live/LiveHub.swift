@@ -61,7 +61,7 @@ package final class LiveHub: WebPart {
         let total = max(1, configuration.connectionsMax * 3 / 4)
         clients = Share(
             "clients of live events", total: total, perPrincipal: min(settings.principalClients, max(1, total / 2)),
-            perStranger: min(LiveSettings.refusedMax, total / 8), setting: "live.principal_clients and http.connections"
+            perStranger: min(LiveSettings.refusedMax, total / 8), setting: "http.connections sets the total"
         )
         publishBytes = Share(
             "bytes of unconfirmed events", total: LiveSettings.publishBytesMax,
@@ -181,7 +181,7 @@ package final class LiveHub: WebPart {
                 (state.second, state.accepted, state.refused, state.byPrincipal) = (.now, 0, 0, [:])
             }
             guard state.byPrincipal[principal, default: 0] < settings.principalClients else {
-                throw LiveClose(.busy, "this token connects too often (live.principal_clients)", retry: 2_000)
+                throw LiveClose(.busy, "this token connects too often", retry: 2_000)
             }
             guard state.accepted < settings.connectsPerSecond else {
                 state.refused += 1

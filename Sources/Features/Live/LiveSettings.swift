@@ -5,7 +5,8 @@ package struct LiveSettings: SettingGroup {
     package var heartbeat: Duration = .seconds(15)
     package var timeout: Duration = .seconds(45)
     package var connectsPerSecond = 2_000
-    package var principalClients = 32
+    /// The most clients of one token or user, and how many of them can connect per second.
+    package let principalClients = 32
     package var memoryBytes = 4 << 20
 
     package init() {}
@@ -33,9 +34,6 @@ package struct LiveSettings: SettingGroup {
         .number(
             "live.connects_per_s", \.connectsPerSecond, 1...1_000_000,
             "How many clients a process accepts per second. Others get a time to retry."),
-        .number(
-            "live.principal_clients", \.principalClients, 1...100_000,
-            "The most clients of one token or user, and how many of them can connect per second."),
         .number(
             "live.memory_bytes", \.memoryBytes, 1_024...1_073_741_824,
             "The memory for recent events. Older ones are read from the broker when a client needs them."),

@@ -13,11 +13,14 @@ package struct MemorySettings: SettingGroup {
     package var memoriesMax = 100_000
     package var principalMemoriesMax = 1_000_000
     package var principalBytesMax = 1 << 30
+    /// The quota of a user who stores memories with a JWT, without their vectors.
     package var userBytesMax = 8 << 20
+    /// The size of each process's cache of vectors. With pgvector there is none.
     package var cacheBytes = 64 << 20
     package var similarityMin = 0.25
     package var queryTimeout: Duration = .seconds(2)
-    package var batchTimeout: Duration = .seconds(60)
+    /// How long the embedding of 32 memories can take.
+    package let batchTimeout: Duration = .seconds(60)
     package var embedding = Embedding()
     package var next = Embedding()
 
@@ -36,19 +39,12 @@ package struct MemorySettings: SettingGroup {
         .number(
             "memory.principal_bytes", \.principalBytesMax, 1...1_099_511_627_776,
             "The maximum size of the memories of a token, without their vectors."),
-        .number(
-            "memory.user_bytes", \.userBytesMax, 1...1_099_511_627_776,
-            "The same for a user who stores memories with a JWT."),
-        .number(
-            "memory.cache_bytes", \.cacheBytes, 0...1_099_511_627_776,
-            "The size of each process's cache of vectors. With pgvector there is none."),
         .ratio(
             "memory.min_similarity", \.similarityMin,
             "A context leaves out memories that are less similar to its topic. The right value depends on the model."),
         .duration(
             "memory.query_ms", \.queryTimeout, 1...60_000,
             "How long a search waits for the embedding of its query. Then it searches only the text."),
-        .duration("memory.batch_ms", \.batchTimeout, 1...240_000, "How long the embedding of 32 memories can take."),
         .text(
             "memory.url", \.embedding.url, example: "https://api.openai.com/v1/embeddings",
             "An OpenAI-compatible service for embeddings. Without it, only text is searched."),

@@ -28,7 +28,7 @@ final class PullAPI: WebPart {
         (store, leases, configuration) = (context.store, context.reservedStore, context.configuration)
         logger = context.logger
         settings = try context.settings.settings(PullSettings.self)
-        // `worker.slow_ms` and `worker.retry_age_s` also apply to the jobs of pull workers.
+        // `worker.slow_ms` also applies to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
         let choices = context.settings.features.pullTypes.map { [settings] in ($0.subsystem, $0.choice(settings)) }
         handlers = ContextAPI(context)

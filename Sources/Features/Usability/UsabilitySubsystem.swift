@@ -84,7 +84,8 @@ package final class UsabilitySubsystem: Subsystem {
 package struct UsabilitySettings: SettingGroup {
     package var requiresConsent = false
     package var retentionDays = 90
-    package var snapshotDays = 7
+    /// How long snapshots of classes are kept.
+    package let snapshotDays = 7
 
     package init() {}
 
@@ -96,6 +97,5 @@ package struct UsabilitySettings: SettingGroup {
             "Store nothing about a learner before 'gaia usability consent add'."),
         .number(
             "usability.retention_days", \.retentionDays, 7...3_650, "How long events, alerts and ratings are kept."),
-        .number("usability.snapshot_days", \.snapshotDays, 1...3_650, "How long snapshots of classes are kept."),
     ]
 }

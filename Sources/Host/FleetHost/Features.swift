@@ -127,7 +127,8 @@ package struct Features: Sendable {
             introduction: """
                 Settings of GAIA Fleet, with their defaults. Pass this file with --config or GAIA_CONFIG. Environment variables \
                 override it: the variable of a setting is GAIA_ and its path in capitals, as in GAIA_AMQP_URL. 'gaia settings' \
-                lists them all. An unknown key is an error. An unknown variable is logged as a warning.
+                lists them all. An unknown key is an error. An unknown variable is logged as a warning. Most deployments set only \
+                these: \(FleetConfiguration.mainKeys.joined(separator: ", ")).
                 """)
     }
 

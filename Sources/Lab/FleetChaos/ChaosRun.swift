@@ -184,7 +184,6 @@ package struct ChaosRun: Sendable {
         environment["GAIA_WORKER_DRAIN_MS"] = "5000"
         environment["GAIA_WORKER_SLOTS_DEFAULT"] = "20"
         environment["GAIA_DISPATCHER_GRACE_MS"] = "\(ChaosOptions.grace.milliseconds)"
-        environment["GAIA_DISPATCHER_POLL_MS"] = "\(ChaosOptions.poll.milliseconds)"
         environment["GAIA_CHAOS_TARGET"] = "http://127.0.0.1:\(targetPort)"
         environment["GAIA_PULL_LEASE_MS"] = "\(ChaosOptions.lease.milliseconds)"
         environment["GAIA_PULL_AFFINITY_WAIT_MS"] = "500"

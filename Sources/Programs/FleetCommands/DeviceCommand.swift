@@ -18,7 +18,7 @@ struct DeviceCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             abstract: "Print a code that signs in one browser.",
             discussion:
-                "With pages.url, it also prints a link and its QR code. The browser stays signed in for pages.device_days."
+                "With pages.url, it also prints a link and its QR code. The browser stays signed in for 90 days."
         )
 
         @OptionGroup var settings: SettingsOptions

@@ -65,10 +65,8 @@ struct DoctorCommand: AsyncParsableCommand {
         // Only the timeouts are needed. The directories and programs in the settings may not exist on this machine.
         let process = try loaded.settings(ProcessSettings.self)
         let described = try FleetConfiguration(
-            environment: [
-                "GAIA_PROCESS_TIMEOUT_MS": "\(process.timeoutMax.milliseconds)",
-                "GAIA_PROCESS_GRACE_MS": "\(process.graceMax.milliseconds)",
-            ], groups: loaded.features.settings)
+            environment: ["GAIA_PROCESS_TIMEOUT_MS": "\(process.timeoutMax.milliseconds)"],
+            groups: loaded.features.settings)
         let definitions = try await loaded.features.definitions(described)
         let runs = Dictionary(definitions.map { ($0.type.subsystem, $0.timeout) }, uniquingKeysWith: max)
         var configuration = DoctorConfiguration(

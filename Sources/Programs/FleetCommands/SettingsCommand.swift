@@ -6,7 +6,8 @@ import FleetModel
 /// `gaia settings`
 struct SettingsCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "settings", abstract: "List all settings with their environment variables and defaults.")
+        commandName: "settings", abstract: "List all settings with their environment variables and defaults.",
+        discussion: "The twenty that matter most come first. Few deployments change the others.")
 
     @Flag(name: .long, help: "Print a settings file with all defaults.")
     var yaml = false
@@ -26,7 +27,9 @@ struct SettingsCommand: AsyncParsableCommand {
             }
             return Terminal.print(try Terminal.json(views))
         }
-        let rows = settings.map { [$0.key, $0.variable, $0.fallback ?? "-", $0.summary] }
+        var rows = settings.map { [$0.key, $0.variable, $0.fallback ?? "-", $0.summary] }
+        // An empty line separates the main settings from the others.
+        rows.insert(["", "", "", ""], at: settings.count { FleetConfiguration.mainKeys.contains($0.key) })
         Terminal.print(Terminal.table(["setting", "variable", "default", "meaning"], rows))
     }
 }

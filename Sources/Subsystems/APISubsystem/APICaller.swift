@@ -287,7 +287,7 @@ struct APICaller: Sendable {
             // ResponseBody enforces the limit, which depends on the status.
             maxResponseBytes: .max, receiveWindow: Self.receiveWindow,
             followRedirects: parameters.followRedirects ?? 0,
-            tls: CurlTLSOptions(caFile: settings.caFile, verify: settings.verifiesTLS))
+            tls: CurlTLSOptions(caFile: settings.caFile))
     }
 
     private func fileTarget(

@@ -6,11 +6,11 @@ package struct APISettings: SettingGroup {
     package var connections = 1_000
     package var connectionsPerHost = 256
     package var responseBytesMax = 256 << 10
+    /// The largest response body in a file, after decompression.
     package var fileBytesMax = 1 << 30
     package var batchBytesMax = 512 << 10
     package var addresses = AddressPolicy.globalOnly
     package var caFile: String?
-    package var verifiesTLS = true
     package var breaker = BreakerRules()
     /// Maximum number of hosts with a circuit breaker. The least recently used ones are removed first.
     package var breakerHostsMax = 1_000
@@ -28,9 +28,6 @@ package struct APISettings: SettingGroup {
             "api.response_bytes", \.responseBytesMax, 0...16_777_216,
             "The largest response body in a result, after decompression."),
         .number(
-            "api.file_bytes", \.fileBytesMax, 0...1_099_511_627_776,
-            "The largest response body in a file, after decompression."),
-        .number(
             "api.batch_bytes", \.batchBytesMax, 0...16_777_216,
             "The maximum total size of all response bodies in the result of a batch."),
         .value(
@@ -40,29 +37,21 @@ package struct APISettings: SettingGroup {
         .file(
             "api.ca_file", \.caFile, example: "/etc/gaia/cas.pem", "A PEM file of CAs to trust instead of the system's."
         ),
-        .flag(
-            "api.verify_tls", \.verifiesTLS, "Whether to verify certificates. Turn this off only in your own network."),
         .number(
             "api.breaker_percent", \.breaker.failurePercent, 0...100,
-            "Circuit breaker: calls to a host stop when this percentage of them failed. 0 turns it off."),
-        .number(
-            "api.breaker_calls", \.breaker.callsMin, 1...100_000,
-            "The minimum number of calls in the window before a breaker can open."),
-        .duration(
-            "api.breaker_window_ms", \.breaker.window, 100...600_000, "The window. A breaker ignores older calls."),
+            "Circuit breaker: calls to a host stop when this percentage of them failed in 10 seconds. 0 turns it off."),
         .duration(
             "api.breaker_cool_down_ms", \.breaker.coolDown, 100...3_600_000,
             "How long an open breaker stops calls to its host."),
-        .number(
-            "api.breaker_probes", \.breaker.probes, 1...1_000,
-            "How many test calls must then succeed before the breaker closes."),
     ]
 }
 
 /// When a circuit breaker opens, and for how long.
 package struct BreakerRules: Sendable, Hashable {
+    /// A breaker ignores older calls.
     package var window: Duration = .seconds(10)
     package var failurePercent = 50
+    /// The minimum number of calls in the window before a breaker can open.
     package var callsMin = 20
     package var coolDown: Duration = .seconds(5)
     /// How many test calls must succeed to close the breaker. Up to this many can run at the same time.

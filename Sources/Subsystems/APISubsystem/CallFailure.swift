@@ -24,7 +24,7 @@ extension JobFailure {
         self.init(
             .permanent, code: "api.response-too-large",
             message: isFile
-                ? "the response body is larger than \(error.bytesMax) bytes, the limit for files (api.file_bytes)"
+                ? "the response body is larger than \(error.bytesMax) bytes, the limit for files"
                 : "the response body is larger than \(error.bytesMax) bytes, the limit for results (api.response_bytes); "
                     + "to write it to a file, set 'response' to file, and file.roots on the worker"
         )

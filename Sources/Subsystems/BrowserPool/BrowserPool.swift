@@ -110,10 +110,7 @@ package final class BrowserPool: Sendable {
         }
         try require((1...100).contains(settings.instancesMax), "browser.instances must be 1 to 100")
         try require((1...10_000).contains(settings.tabsMax), "browser.tabs must be 1 to 10,000")
-        try require((1...10_000).contains(settings.tabsPerInstanceMax), "browser.tabs_per_instance must be 1 to 10,000")
         try require((0...settings.tabsMax).contains(settings.warmTabs), "browser.warm_tabs must be 0 to browser.tabs")
-        try require(settings.leasesPerInstanceMax > 0, "browser.leases_per_instance must be above 0")
-        try require(settings.waitingMax > 0, "the number of jobs that can wait must be above 0")
         try require(settings.profileParent.hasPrefix("/"), "browser.profile_parent must be an absolute path")
         for path in settings.extensions {
             try require(

@@ -15,7 +15,7 @@ enum BrowserFailure {
     static func tooLarge(_ what: String, _ bytesMax: Int) -> JobFailure {
         JobFailure(
             .permanent, code: "browser.too-large",
-            message: "\(what) is larger than \(bytesMax) bytes (browser.inline_bytes); return less")
+            message: "\(what) is larger than \(bytesMax) bytes; return less")
     }
 
     /// The failure of a script or expression that threw an exception.
@@ -98,7 +98,7 @@ extension BrowserFailure {
         case .limit:
             JobFailure(
                 .permanent, code: "browser.egress-limit",
-                message: "the page exceeded the limit on connections or on bytes (browser.egress_bytes)")
+                message: "the page exceeded the limit on connections or on bytes")
         }
     }
 }

@@ -67,7 +67,7 @@ final class DownloadWatch: Sendable {
             if state.files.count >= limits.files {
                 state.excess = JobFailure(
                     .permanent, code: "browser.too-many-downloads",
-                    message: "the page downloaded more than \(limits.files) files (browser.downloads)")
+                    message: "the page downloaded more than \(limits.files) files")
             }
             guard state.files.count < Self.filesMax else { return false }
             state.files.append(
@@ -86,8 +86,7 @@ final class DownloadWatch: Sendable {
                 guard let file = state.files.first(where: { $0.id == event.guid }) else { return false }
                 state.excess = JobFailure(
                     .permanent, code: "browser.download-too-large",
-                    message:
-                        "the download '\(file.name)' is larger than \(limits.fileBytes) bytes (browser.file_bytes)")
+                    message: "the download '\(file.name)' is larger than \(limits.fileBytes) bytes")
                 return true
             }
             if isOurs { cancel(event.guid) }

@@ -85,7 +85,7 @@ struct ExchangeDirectory: Sendable {
             if piece.isEmpty { break }
             offset += Int64(piece.count)
             guard offset <= bytesMax else {
-                throw FileError(.tooLarge, "\(file.path)", "is larger than \(bytesMax) bytes (browser.file_bytes)")
+                throw FileError(.tooLarge, "\(file.path)", "is larger than \(bytesMax) bytes")
             }
             try write(piece, to: descriptor, "\(file.path)")
         }

@@ -93,12 +93,11 @@ extension AppendParameters {
         }
         let bytes = try journal.use { try $0.bytes() }
         if bytes + Int64(content.count) > files.settings.fileBytesMax {
-            throw FileError(
-                .tooLarge, "\(path)", "would be larger than \(files.settings.fileBytesMax) bytes (file.bytes)")
+            throw FileError(.tooLarge, "\(path)", "would be larger than \(files.settings.fileBytesMax) bytes")
         }
         try await context.confirmClaim()
         return try await files.threads.run {
-            let entry = try journal.use { try $0.append(content, syncs: files.settings.syncs) }
+            let entry = try journal.use { try $0.append(content) }
             return output(entry, entry.offset + entry.count, repeated: false)
         }
     }

@@ -47,7 +47,7 @@ struct AppendJournal: ~Copyable, Sendable {
         // While holding the lock, so that only one of two concurrent jobs creates the file.
         let isMade = try creates && directory.status(name) == nil
         let target = try directory.file(name, isMade ? .creating(mode: mode) : .writing)
-        if isMade && settings.syncs { try directory.sync() }
+        if isMade { try directory.sync() }
         return try AppendJournal(journal, target, key: key, entriesMax: settings.appendEntriesMax)
     }
 
@@ -83,14 +83,14 @@ struct AppendJournal: ~Copyable, Sendable {
     /// Appends the bytes of this job.
     ///
     /// - Returns: where they are.
-    func append(_ bytes: [UInt8], syncs: Bool) throws -> Entry {
+    func append(_ bytes: [UInt8]) throws -> Entry {
         let status = try target.status()
         let entry = Entry(
             offset: status.bytes, count: Int64(bytes.count), inode: status.inode,
             number: (newest?.number ?? 0) + 1)
         try Self.write(entry, of: key, to: journal, entriesMax: entriesMax)
         // Otherwise a crash could keep the bytes but lose their entry. Then a repeat would append them again.
-        if syncs { try journal.sync() }
+        try journal.sync()
         do {
             try bytes.withUnsafeBytes { try target.write($0, at: entry.offset) }
         } catch {
@@ -98,7 +98,7 @@ struct AppendJournal: ~Copyable, Sendable {
             try target.truncate(to: entry.offset)
             throw error
         }
-        if syncs { try target.sync() }
+        try target.sync()
         return entry
     }
 }

@@ -88,7 +88,7 @@ final class SourceFile: Sendable {
         if status.bytes > files.settings.fileBytesMax {
             throw FileError(
                 .tooLarge, "\(path)",
-                "has \(status.bytes) bytes; a job copies at most \(files.settings.fileBytesMax) (file.bytes)")
+                "has \(status.bytes) bytes; a job copies at most \(files.settings.fileBytesMax)")
         }
     }
 

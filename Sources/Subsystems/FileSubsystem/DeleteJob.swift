@@ -77,7 +77,6 @@ struct Removal: ~Copyable, Sendable {
     private let isRecursive: Bool
     private let depthMax: Int
     private let entriesMax: Int
-    private let syncs: Bool
     private var removed = 0
 
     /// How many entries one step deletes before other jobs can use the thread.
@@ -89,7 +88,6 @@ struct Removal: ~Copyable, Sendable {
         self.isRecursive = isRecursive
         depthMax = settings.depthMax
         entriesMax = settings.entriesExaminedMax
-        syncs = settings.syncs
     }
 
     mutating func step() throws -> FileThreads.Step<Int> {
@@ -100,12 +98,11 @@ struct Removal: ~Copyable, Sendable {
             guard count < entriesMax else {
                 throw FileError(
                     .tooLarge, "\(parent.path.appending(name))",
-                    "has more than \(entriesMax) entries (file.entries_examined); these were deleted. Delete the rest "
-                        + "with another job")
+                    "has more than \(entriesMax) entries; these were deleted. Delete the rest with another job")
             }
             return .more
         }
-        if syncs { try parent.sync() }
+        try parent.sync()
         return .done(count)
     }
 
@@ -125,7 +122,7 @@ struct Removal: ~Copyable, Sendable {
         if isRecursive {
             guard depth < depthMax else {
                 throw FileError(
-                    .tooLarge, "\(directory.path.appending(name))", "is more than \(depthMax) levels deep (file.depth)")
+                    .tooLarge, "\(directory.path.appending(name))", "is more than \(depthMax) levels deep")
             }
             let inner = try directory.directory(name)
             // At most as many names as one step deletes, all read before the first is deleted: while entries are being deleted,

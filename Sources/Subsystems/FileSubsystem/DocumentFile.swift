@@ -11,9 +11,7 @@ final class DocumentFile: Sendable {
         path = file.path
         bytes = try file.status().bytes
         if bytes > bytesMax {
-            throw FileError(
-                .tooLarge, "\(path)",
-                "has \(bytes) bytes; the limit for documents is \(bytesMax) (file.document_bytes)")
+            throw FileError(.tooLarge, "\(path)", "has \(bytes) bytes; the limit for documents is \(bytesMax)")
         }
         pieces = StepState(FilePieces(file, from: offset))
     }

@@ -24,12 +24,12 @@ struct IdempotentWrite: Sendable {
                 try draft.use { file -> FileThreads.Step<Void> in
                     guard case .done = try fill(&file) else { return .more }
                     try file.setMark(mark)
-                    if files.settings.syncs { try file.sync() }
+                    try file.sync()
                     return .done(())
                 }
             }
             try await context.confirmClaim()
-            try await files.threads.run { try draft.use { try $0.commit(when, syncing: files.settings.syncs) } }
+            try await files.threads.run { try draft.use { try $0.commit(when) } }
         } catch {
             draft.use { $0.discard() }
             throw error

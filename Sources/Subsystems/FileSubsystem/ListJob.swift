@@ -14,7 +14,7 @@ package struct ListParameters: FileJob {
     package var depth: Int?
     /// The kinds of entries to return; all when absent.
     package var types: [FileStatus.Kind]?
-    /// The page size. The setting `file.entries` (1,000 by default) is both its default and its maximum.
+    /// The page size. Its default and its maximum are 1,000.
     package var limit: Int?
     /// `next_cursor` of the previous page.
     package var cursor: String?
@@ -102,7 +102,7 @@ extension ListParameters {
         if let depth, depth > settings.depthMax {
             throw JobFailure(
                 .permanent, code: "file.too-deep",
-                message: "'depth' is \(depth); the limit is \(settings.depthMax) (file.depth)")
+                message: "'depth' is \(depth); the limit is \(settings.depthMax)")
         }
         let cursor = try cursor.map { try RootedPath("\(path.root):\($0)").components }
         let options = Listing.Options(

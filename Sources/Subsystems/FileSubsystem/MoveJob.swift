@@ -152,10 +152,8 @@ extension MoveParameters {
             try? source.file.setPermissions(before)
             throw error
         }
-        if files.settings.syncs {
-            try target.sync()
-            try directory.sync()
-        }
+        try target.sync()
+        try directory.sync()
     }
 
     /// Deletes the source after it was copied, unless it has changed.
@@ -168,6 +166,6 @@ extension MoveParameters {
             throw FileError(.busy, "\(from)", "changed during the move")
         }
         try directory.remove(name)
-        if files.settings.syncs { try directory.sync() }
+        try directory.sync()
     }
 }

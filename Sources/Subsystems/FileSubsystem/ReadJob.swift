@@ -11,7 +11,7 @@ package struct ReadParameters: FileJob {
     package var path: String
     /// Where to start, in bytes; 0 when absent.
     package var offset: Int64?
-    /// Maximum number of bytes; when absent, the limit for results (`file.read_bytes`).
+    /// Maximum number of bytes; when absent, the limit for results (256 KiB).
     package var length: Int?
     /// `auto`, the name of an encoding, or `base64`; `auto` when absent.
     package var encoding: String?
@@ -22,7 +22,7 @@ package struct ReadParameters: FileJob {
         [
             "path": FileParameters.pathSchema,
             "offset": .integer(description: "where to start, in bytes; 0 when absent", min: 0),
-            "length": .integer(description: "maximum number of bytes; file.read_bytes when absent", min: 1),
+            "length": .integer(description: "maximum number of bytes; 262144 when absent", min: 1),
             "encoding": .string(
                 description: "how to return the content; auto, when absent, detects it", values: encodings),
         ], required: ["path"], additional: false)
@@ -74,7 +74,7 @@ extension ReadParameters {
         if let length, length > limit {
             throw JobFailure(
                 .permanent, code: "file.too-large",
-                message: "'length' is \(length); the limit for results is \(limit) bytes (file.read_bytes)")
+                message: "'length' is \(length); the limit for results is \(limit) bytes")
         }
         let path = try RootedPath(path)
         let output = try await files.threads.run { [self] in

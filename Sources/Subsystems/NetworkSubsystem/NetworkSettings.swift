@@ -14,13 +14,18 @@ package struct NetworkSettings: SettingGroup {
     package var ttlMax: Duration = .seconds(86_400)
     package var negativeTTLMax: Duration = .seconds(3_600)
     package var connections = 1_000
+    /// How many jobs can wait for a connection. More are postponed.
     package var waitingMax = 10_000
+    /// How long a job waits for a connection of its worker, or a running download for a limit.
     package var limitWait: Duration = .seconds(30)
     package var addresses = AddressPolicy.globalOnly
     package var caFile: String?
     package var downloadBytesMax: Int64 = 10 << 30
+    /// A download is interrupted if the server sends nothing for this long.
     package var idleTimeout: Duration = .seconds(30)
+    /// How many times in a row an attempt can resume a download without receiving new data.
     package var resumeTriesMax = 3
+    /// How long an unfinished download is kept.
     package var partialsKeptFor: Duration = .seconds(48 * 3_600)
 
     package init() {}
@@ -54,13 +59,6 @@ package struct NetworkSettings: SettingGroup {
         .number(
             "network.connections", \.connections, 1...100_000,
             "Maximum number of concurrent probes and downloads of a worker."),
-        .number(
-            "network.waiting", \.waitingMax, 1...1_000_000,
-            "How many jobs can wait for a connection; more are postponed."),
-        .duration(
-            "network.limit_wait_ms", \.limitWait, 0...300_000,
-            "How long a job waits for a connection of its worker, or a running download for a limit (docs/how-to/limits.md)."
-        ),
         .value(
             "network.allow", \.addresses, .list, example: "[10.20.0.0/16, mirror.internal]",
             "Addresses, ranges and host names that jobs can reach although they are not public."
@@ -69,13 +67,6 @@ package struct NetworkSettings: SettingGroup {
             "network.ca_file", \.caFile, example: "/etc/ssl/own-ca.pem",
             "A PEM file of CAs to trust instead of the system's."),
         .number("network.download_bytes", \.downloadBytesMax, 1...1_099_511_627_776, "The largest file to download."),
-        .duration(
-            "network.idle_ms", \.idleTimeout, 100...600_000,
-            "A download is interrupted if the server sends nothing for this long."),
-        .number(
-            "network.resume_tries", \.resumeTriesMax, 0...100,
-            "How many times in a row an attempt can resume a download without receiving new data."),
-        .duration("network.partial_hours", \.partialsKeptFor, 1...8_760, "How long an unfinished download is kept."),
     ]
 
     func resolver(observe: @escaping @Sendable (ResolverEvent) -> Void) -> ResolverConfiguration {

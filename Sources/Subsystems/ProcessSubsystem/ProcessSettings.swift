@@ -9,19 +9,23 @@ package struct ProcessSettings: SettingGroup {
     /// Whether other programs that have secrets, such as browsers, run as the same user.
     package var isUserShared = false
     package var timeoutMax: Duration = .seconds(3_600)
-    package var graceMax: Duration = .seconds(60)
+    /// The longest time from SIGTERM to SIGKILL.
+    package let graceMax: Duration = .seconds(60)
     /// The longest grace period of a job that is cancelled. Its program must end before another worker can start the job,
     /// so use at most a tenth of the worker's lease. `gaia worker` does that.
     package var cancellationGrace: Duration = .seconds(3)
-    package var outputBytesMax = 64 << 10
+    /// How many bytes of stdout, and of stderr, to keep.
+    package let outputBytesMax = 64 << 10
     package var memoryBytesMax = 1 << 30
     package var processesMax = 64
     package var cpuSecondsMax = 3_600
     package var fileBytesMax = 1 << 30
-    package var openFilesMax = 256
-    /// Stops a fork bomb that grows faster than the worker can detect it.
-    package var userProcessesMax = 1_024
-    package var niceness = 5
+    /// The most file descriptors of each process.
+    package let openFilesMax = 256
+    /// The most processes and threads of a program's user on the whole machine.
+    /// It stops a fork bomb that grows faster than the worker can detect it.
+    package let userProcessesMax = 1_024
+    package let niceness = 5
 
     package init() {}
 
@@ -40,10 +44,6 @@ package struct ProcessSettings: SettingGroup {
                 + "100000-165535, or a name."
         ) { ProgramUser(setting: $0) },
         .duration("process.timeout_ms", \.timeoutMax, 1...86_400_000, "The longest time that a program can run."),
-        .duration("process.grace_ms", \.graceMax, 0...600_000, "The longest time from SIGTERM to SIGKILL."),
-        .number(
-            "process.output_bytes", \.outputBytesMax, 0...16_777_216,
-            "How many bytes of stdout, and of stderr, to keep."),
         .number(
             "process.memory_bytes", \.memoryBytesMax, 1_048_576...1_099_511_627_776,
             "Maximum memory that all processes of a job use. Addresses that are only reserved do not count."),
@@ -51,12 +51,6 @@ package struct ProcessSettings: SettingGroup {
         .number("process.cpu_seconds", \.cpuSecondsMax, 1...864_000, "Maximum processor time of each process."),
         .number(
             "process.file_bytes", \.fileBytesMax, 1...1_099_511_627_776, "The largest file that a process can write."),
-        .number(
-            "process.open_files", \.openFilesMax, 8...65_536, "Maximum number of file descriptors of each process."),
-        .number(
-            "process.user_processes", \.userProcessesMax, 16...1_000_000,
-            "Maximum number of processes and threads of a program's user on the whole machine."),
-        .number("process.niceness", \.niceness, 0...19, "The priority of programs; 19 is the lowest."),
     ]
 
     /// The limits that a job requests, reduced to the worker's limits.

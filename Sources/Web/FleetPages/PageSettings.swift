@@ -6,8 +6,10 @@ package struct PageSettings: SettingGroup {
     package var hiddenTypes: [String] = []
     package var traceURL: String?
     package var managementURL: String?
-    var session: Duration = .seconds(12 * 3_600)
-    var deviceDays = 90
+    /// How long a browser stays signed in with a token or an account.
+    let session: Duration = .seconds(12 * 3_600)
+    /// How long a browser stays signed in with a one-time code.
+    let deviceDays = 90
     /// Without a slash at its end.
     package var url: String?
     package var timeout: Duration = .seconds(5)
@@ -52,9 +54,6 @@ package struct PageSettings: SettingGroup {
             }
             return String(match.1)
         },
-        .duration(
-            "pages.session_hours", \.session, 1...720, "How long a browser stays signed in with a token or an account."),
-        .number("pages.device_days", \.deviceDays, 1...400, "How long a browser stays signed in with a one-time code."),
         .duration(
             "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]

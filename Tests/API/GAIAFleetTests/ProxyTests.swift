@@ -67,7 +67,7 @@ private struct Network {
     {
         var environment = [
             "GAIA_DATABASE_URL": "postgres://unused/gaia", "GAIA_FILE_ROOTS": "data=\(directory)",
-            "GAIA_NETWORK_RESUME_TRIES": "0", "GAIA_BROWSER_WARM_TABS": "0", "GAIA_BROWSER_LEASE_WAIT_MS": "300000",
+            "GAIA_BROWSER_WARM_TABS": "0",
             "GAIA_\(subsystem.rawValue.uppercased())_ALLOW": "127.0.0.1",
         ]
         for name in ["API", "NETWORK"] { environment["GAIA_\(name)_CA_FILE"] = "\(directory)/cert.pem" }
@@ -82,7 +82,8 @@ private struct Network {
         return try await made.closing {
             let definition = try #require(made.flatMap(\.definitions).first { $0.type.name == type })
             var ends: [String] = []
-            for url in urls {
+            while ends.count < urls.count {
+                let url = urls[ends.count]
                 let job = try definition.prepare(Array(#"{"url": "\#(url)", "timeout_ms": 240000, \#(members)}"#.utf8))
                 let context = JobContext(
                     type: definition.type, key: "\(UUID())", attempt: 1, token: 1, subject: nil, traceparent: nil,
@@ -93,6 +94,8 @@ private struct Network {
                     ends.append("ok")
                 } catch {
                     let failure = job.failure(of: error)
+                    // On a busy machine, a browser can take longer to start than a job waits for its tab.
+                    if failure.code == "browser.exhausted" { continue }
                     text = failure.message
                     ends.append("\(failure.kind) \(failure.code.dropFirst(subsystem.rawValue.count + 1))")
                 }

@@ -41,8 +41,6 @@ extension ServerTests {
                         let error = try await failure(
                             client, CurlRequest(url: url, tls: CurlTLSOptions(caFile: mine.certificate)))
                         #expect(error.kind == .tls)
-                        let blind = try await client.perform(CurlRequest(url: url, tls: CurlTLSOptions(verify: false)))
-                        #expect(blind.status == 200)
                     }
                 }
             }

@@ -62,7 +62,7 @@ struct ConfinementTests {
         }
     }
 
-    @Test("A file with two hard links is refused, unless that is allowed")
+    @Test("A file with two hard links is refused")
     func hardLink() throws {
         #expect(link(sandbox.at("outside/secret"), sandbox.at("root/hard")) == 0)
         let roots = try sandbox.roots()
@@ -70,7 +70,6 @@ struct ConfinementTests {
         let directory = try roots.directory(RootedPath("data:"), for: .writing)
         #expect(try reason { _ = try directory.file("hard", .writing) } == .hardLinked)
         #expect(try reason { _ = try directory.file("hard", .creating(mode: 0o600)) } == .hardLinked)
-        #expect(try sandbox.roots(.init(allowsHardLinks: true)).text("data:hard") == "secret")
     }
 
     @Test("FIFOs, sockets and devices are refused without blocking")

@@ -72,7 +72,6 @@ struct ConfigurationTests {
             #expect(worker.slots == [:])
             #expect(worker.lease == .seconds(30))
             #expect(worker.drain == .seconds(25))
-            #expect(dispatcher.poll == .milliseconds(200))
             #expect(dispatcher.grace == .seconds(1))
             #expect(configuration.shared.payloadBytesMax == 1 << 20)
             #expect(configuration.shared.outputBytesMax == 1 << 20)
@@ -103,7 +102,7 @@ struct ConfigurationTests {
               slots: {default: 10, api: 50, lesson-2: 3}
               lease_ms: 2000
               drain_ms: 0
-            dispatcher: {poll_ms: 10, grace_ms: 0}
+            dispatcher: {grace_ms: 0}
             limits: {payload_bytes: 10, output_bytes: 20}
             api: {connections: 5, connections_per_host: 2, response_bytes: 0}
             http:
@@ -126,7 +125,6 @@ struct ConfigurationTests {
         #expect(worker.slots == ["api": 50, "lesson-2": 3])
         #expect(worker.lease == .seconds(2))
         #expect(worker.drain == .zero)
-        #expect(dispatcher.poll == .milliseconds(10))
         #expect(dispatcher.grace == .zero)
         #expect((configuration.shared.payloadBytesMax, configuration.shared.outputBytesMax) == (10, 20))
         #expect((api.connections, api.connectionsPerHost) == (5, 2))
@@ -187,6 +185,12 @@ struct ConfigurationTests {
         }
     }
 
+    @Test("There are at most 140 settings, and the twenty that matter most come first")
+    func count() {
+        #expect(allSettings.count <= 140, "make a value a constant unless real deployments change it")
+        #expect(allSettings.prefix(20).map(\.key) == FleetConfiguration.mainKeys)
+    }
+
     @Test("Each key and each variable belongs to only one setting")
     func unique() {
         #expect(Set(allSettings.map(\.key)).count == allSettings.count)
@@ -221,6 +225,7 @@ struct ConfigurationTests {
                 "gaia.yaml:4: the entries of worker.subsystems must be single values"
             ),
             ("worker:\n  nmae:", "gaia.yaml:2: there is no setting worker.nmae; did you mean worker.name?"),
+            ("file: {threads: 4}", "gaia.yaml:1: there is no setting file.threads"),
             ("wroker: {}", "gaia.yaml:1: there is no setting wroker"),
             ("api: {allow: [a, '']}", "gaia.yaml:1: api.allow has the entry ''"),
             ("api: {allow: ['a,b']}", "gaia.yaml:1: api.allow has the entry 'a,b'; an entry must not"),

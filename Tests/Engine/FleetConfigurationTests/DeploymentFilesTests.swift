@@ -147,6 +147,30 @@ struct DeploymentFilesTests {
         }
     }
 
+    @Test("No page, message or comment names a setting that does not exist")
+    func named() async throws {
+        let keys = Set(FleetConfiguration.descriptions(Features.standard.settings).map(\.key))
+        let section = "(\(Set(keys.map { $0.prefix { $0 != "." } }).joined(separator: "|")))"
+        // Code and error codes have names such as file.path too. So we take those with an underscore, and those in advice.
+        let searches = [
+            [#"(?<![\w./$-])\#(section)\.[a-z]+(_[a-z]+)+(?![\w(])"#, "--exclude=*.sql", "--exclude=*.py"],
+            [#"(?<=setting |setting `|[Rr]aise |[Rr]aise `)\#(section)\.[a-z_]+"#],
+            [#"(?<=[a-z}] \(|[a-z] \(`|\) \()\#(section)\.[a-z_]+(?=`\)|\)["; ])"#, "--exclude=*.sql"],
+        ]
+        let places = ["Sources", "docs", "configs", "docker", "packaging", "README.md", "CHANGELOG.md"]
+        // A section, a member of a job's parameters, and SQL functions.
+        let others = [
+            "worker.slots", "limits.memory_bytes", "usability.alert_threshold", "usability.answer_alert",
+            "usability.take_snapshots",
+        ]
+        for search in searches {
+            let found = try await Self.verdict("/bin/grep", ["-rIohP"] + search + places.map { "\(packageRoot)/\($0)" })
+            try #require(found.isGood, "\(found.words)")
+            let names = Set(found.words.split(separator: "\n").map(String.init))
+            #expect(names.subtracting(keys).subtracting(others) == [])
+        }
+    }
+
     @Test("The examples in the comments of configs/gaia.yaml are valid settings")
     func example() throws {
         let text = Features.standard.settingsFile

@@ -112,7 +112,7 @@ struct SettlementTests {
                 age += pause
             default:
                 guard case .discard(let failure) = settlement else { throw failure(.permanent) }
-                #expect(failure.message.contains("worker.retry_age_s"))
+                #expect(failure.message.contains("the maximum age"))
                 #expect(age > .seconds(6 * 86_400) && age <= RetryPolicy.ageDefault)
                 #expect(pauses.count < 150 && pauses == pauses.sorted())
                 return

@@ -139,7 +139,7 @@ struct RetryTests {
             #expect((reply.outcome, reply.errorCode) == ("discarded", isSnoozed ? "too-old" : "api.429"))
             // There is at least one second between two runs.
             #expect(recorder.runs.count <= 3)
-            #expect(try await fleet.job("k")?.errors.contains("worker.retry_age_s") == true)
+            #expect(try await fleet.job("k")?.errors.contains("the maximum age") == true)
         }
     }
 

@@ -91,7 +91,6 @@ struct RegistryTests {
     func refusals() async throws {
         let settings = [
             "GAIA_REGISTRY_ALLOW": "0.0.0.0/1, 169.254.0.0/16, ::/0", "GAIA_REGISTRY_PORTS": "8000-8999",
-            "GAIA_REGISTRY_SERVICE_INSTANCES": "1",
         ]
         try await HTTPFleet.use(workers: 0, settings: settings) { web in
             for address in [
@@ -116,7 +115,8 @@ struct RegistryTests {
                 let answer = try await web.http.send("GET", "\(web.url)/v1/\(path)", authorization: "Bearer \(token)")
                 #expect(answer.status == status)
             }
-            #expect(try await web.register("chat/b").isProblem(409))
+            for number in 2...250 { try #require(try await web.register("chat/n\(number)").status == 200) }
+            #expect(try await web.register("chat/b").isProblem(409, "250 instances"))
             #expect(try await web.delete("/v1/services/chat/a").status == 204)
             #expect(try await web.register("chat/b", address: "fd00::7").status == 200)
             // One token cannot fill the registry with many services.

@@ -152,16 +152,14 @@ struct SubsystemTests {
             500
         } _: { target in
             try await TestFleet.use(workers: 0) { fleet in
-                let settings = [
-                    "GAIA_API_ALLOW": "127.0.0.1", "GAIA_API_BREAKER_CALLS": "3",
-                    "GAIA_API_BREAKER_COOL_DOWN_MS": "600000", "GAIA_API_BREAKER_WINDOW_MS": "600000",
-                ]
+                let settings = ["GAIA_API_ALLOW": "127.0.0.1", "GAIA_API_BREAKER_COOL_DOWN_MS": "600000"]
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     _ = try await programs.serve("worker", "caller", settings)
                     let payload = Array(#"{"url":"\#(target.url)"}"#.utf8)
+                    // The breaker opens after 20 calls in 10 seconds. Many more are needed if the machine stalls.
                     try await fleet.enqueue(
-                        (0..<5).map { Job(type: "api.request.v1", key: "k\($0)", payload: payload) })
-                    try await target.wait(for: "the calls") { $0.count >= 3 }
+                        (0..<100).map { Job(type: "api.request.v1", key: "k\($0)", payload: payload) })
+                    try await target.wait(for: "the calls") { $0.count >= 20 }
                     try await eventually("the breaker in the status") {
                         let (status, output) = try await Program.run(
                             try Program.gaia, ["status"], environment: fleet.place.environment)

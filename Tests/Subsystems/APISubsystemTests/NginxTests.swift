@@ -54,7 +54,7 @@ extension ServerTests {
             }
         }
 
-        @Test("Its certificate is accepted only with the CA file, or without verification")
+        @Test("Its certificate is accepted only with the CA file")
         func tls() async throws {
             try await Nginx.with { nginx async throws in
                 let ask = RequestParameters(url: "https://localhost:\(nginx.securePort)/hello.txt")
@@ -66,9 +66,6 @@ extension ServerTests {
                 try await withAPI { api async throws in
                     let end = try await api.failure(ask)
                     #expect((end.kind, end.code) == (.permanent, "api.tls"))
-                }
-                try await withAPI(try localSettings { $0.verifiesTLS = false }) { api async throws in
-                    #expect(try await api.call(ask).body == "hello\n")
                 }
             }
         }

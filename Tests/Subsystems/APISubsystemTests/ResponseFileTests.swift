@@ -73,7 +73,7 @@ extension ServerTests {
             try await with(fileBytesMax: 100_000) { api, root async throws in
                 let end = try await api.failure(RequestParameters(url: "\(url)/\(path)", response: .file))
                 #expect((end.kind, end.code) == (.permanent, "api.response-too-large"))
-                #expect(end.message.contains("larger than 100000 bytes, the limit for files (api.file_bytes)"))
+                #expect(end.message.contains("larger than 100000 bytes, the limit for files"))
                 #expect(try root.files.isEmpty)
             }
         }

@@ -40,7 +40,7 @@ extension SubsystemsBench {
         var settings = [
             "GAIA_BROWSER_ALLOW": "127.0.0.1", "GAIA_WORKER_SUBSYSTEMS": "browser",
             "GAIA_WORKER_SLOTS_BROWSER": "\(slots)", "GAIA_BROWSER_WARM_TABS": "\(warm)",
-            "GAIA_BROWSER_TABS": "\(warm + slots)", "GAIA_BROWSER_TABS_PER_INSTANCE": "\(warm + slots)",
+            "GAIA_BROWSER_TABS": "\(warm + slots)",
             // The worker reports its tabs each time it renews its lease, so a short lease gives frequent reports.
             "GAIA_WORKER_LEASE_MS": "1500",
             "GAIA_FILE_ROOTS": "bench=\(directory)",

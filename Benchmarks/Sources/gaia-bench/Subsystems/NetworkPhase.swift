@@ -14,7 +14,7 @@ extension SubsystemsBench {
         let (connections, seconds, workers) = (count ?? 1_000, seconds ?? 10, workers ?? 4)
         let settings = [
             "GAIA_FILE_ROOTS": "bench=\(directory)", "GAIA_NETWORK_ALLOW": "127.0.0.1",
-            "GAIA_NETWORK_LIMIT_WAIT_MS": "60000", "GAIA_WORKER_SLOTS_NETWORK": "\(connections)",
+            "GAIA_WORKER_SLOTS_NETWORK": "\(connections)",
         ]
         try await PrivateWebServer.with { web in
             try await withNameServer(["--local-ttl=600"]) { port in

@@ -92,7 +92,8 @@ final class RegistryAPI: Sendable {
             guard isStored else {
                 throw Problem(
                     .conflict,
-                    "there are too many instances; delete some, or raise registry.service_instances or registry.instances"
+                    "a service or a token can have \(settings.serviceInstancesMax) instances, "
+                        + "and all services \(settings.instancesMax); delete some"
                 )
             }
             return .json(.ok, Array(#"{"ttl_ms":\#(ttl),"heartbeat_ms":\#(ttl / 3)}"#.utf8))

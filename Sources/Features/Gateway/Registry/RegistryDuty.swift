@@ -6,7 +6,8 @@ import Logging
 /// Ends the leases of instances in the service registry. The rules are in `SQL.instanceExpire`.
 struct RegistryDuty: Duty {
     let store: FleetStore
-    let doubtfulTime: Duration
+    /// How long the registry keeps a doubtful instance.
+    private let doubtfulTime: Duration = .seconds(300)
     let logger: Logger
     let wakeUp = AsyncSignal()
 

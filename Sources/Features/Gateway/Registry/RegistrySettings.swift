@@ -9,9 +9,10 @@ package struct RegistrySettings: SettingGroup {
     var allow: [AddressBlock] = []
     var ports = 1...65_535
     var address: IPAddress?
-    var instancesMax = 2_000
-    var serviceInstancesMax = 250
-    var doubtfulTime: Duration = .seconds(300)
+    /// The most instances of all services.
+    let instancesMax = 2_000
+    /// The most instances of one service, and of one token.
+    let serviceInstancesMax = 250
     /// For development: an empty `registry.allow` also allows this machine.
     package var allowsLoopback = false
 
@@ -38,13 +39,6 @@ package struct RegistrySettings: SettingGroup {
             guard let address = IPAddress(text) else { throw InvalidSetting("write an IP address, such as 10.1.0.7") }
             return address
         },
-        .number("registry.instances", \.instancesMax, 1...20_000, "The maximum number of instances of all services."),
-        .number(
-            "registry.service_instances", \.serviceInstancesMax, 1...2_000,
-            "The maximum number of instances of one service, and of one token."),
-        .duration(
-            "registry.doubtful_ms", \.doubtfulTime, 0...86_400_000,
-            "How long the service registry keeps a doubtful instance."),
     ]
 
     /// Checks where an instance wants the gateways to send requests.

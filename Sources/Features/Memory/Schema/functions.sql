@@ -120,8 +120,9 @@ create or replace function gaia.memory_check_quota(the_principal text, memories_
 language plpgsql as $$
 begin
     if exists (select from gaia.memory_usage where principal = the_principal and (memories > memories_max or bytes > bytes_max)) then
-        raise exception 'your quota is % memories and % bytes; delete some, or raise memory.per_principal and memory.%_bytes',
-            memories_max, bytes_max, case when the_principal like 'user:%' then 'user' else 'principal' end using errcode = 'GM403';
+        raise exception 'your quota is % memories and % bytes; delete some%', memories_max, bytes_max,
+            case when the_principal like 'user:%' then '' else ', or raise memory.per_principal and memory.principal_bytes' end
+            using errcode = 'GM403';
     end if;
 end $$;
 

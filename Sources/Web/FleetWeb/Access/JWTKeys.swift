@@ -10,6 +10,7 @@ import Synchronization
 package struct JWTSettings: SettingGroup {
     package var secret, secretFile, previousSecret, previousSecretFile: String?
     package var jwksURL: String?
+    /// How often the keys of `jwksURL` are read again.
     package var jwksRefresh: Duration = .seconds(300)
     package var audience = "gaia"
     package var issuer: String?
@@ -38,7 +39,6 @@ package struct JWTSettings: SettingGroup {
             "jwt.jwks_url", \.jwksURL, example: "https://login.example.org/jwks.json",
             "Where your identity provider publishes its keys for RS256 and ES256."
         ) { text -> String? in try JWTKeys.trusted(text) },
-        .duration("jwt.jwks_refresh_s", \.jwksRefresh, 1...86_400, "How often those keys are read again."),
         .text("jwt.audience", \.audience, "What the claim aud must contain."),
         .text("jwt.issuer", \.issuer, example: "https://login.example.org", "What the claim iss must be."),
         .number("jwt.user_rate", \.userRate, 0...1_000_000, "Requests a second for each user; 0 for no limit."),

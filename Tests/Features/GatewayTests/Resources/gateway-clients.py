@@ -9,7 +9,7 @@ import websockets.sync.client, websockets.sync.server
 GAIA, TIMEOUT, KEY = sys.argv[1], 240, "gaia_ada"
 HOME = Path(tempfile.mkdtemp(prefix="gateway-", dir="/tmp"))
 FILES = HOME / "files"
-PATIENT = dict.fromkeys(("request_ms", "silence_ms", "drain_ms"), 600_000)
+PATIENT = dict.fromkeys(("request_ms", "silence_ms"), 600_000)
 children, reservations, tls, background = [], [], None, ThreadPoolExecutor()
 
 
