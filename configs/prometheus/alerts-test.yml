@@ -156,9 +156,9 @@ tests:
       - series: 'rabbitmq_detailed_queue_consumers{vhost="gaia",queue="gaia.jobs.api",instance="r"}'
         values: '0x30'
       # Not a queue of the fleet.
-      - series: 'rabbitmq_detailed_queue_messages_ready{vhost="gaia",queue="gaia.urgent.api",instance="r"}'
+      - series: 'rabbitmq_detailed_queue_messages_ready{vhost="gaia",queue="gaia.other.api",instance="r"}'
         values: '3x30'
-      - series: 'rabbitmq_detailed_queue_consumers{vhost="gaia",queue="gaia.urgent.api",instance="r"}'
+      - series: 'rabbitmq_detailed_queue_consumers{vhost="gaia",queue="gaia.other.api",instance="r"}'
         values: '0x30'
     alert_rule_test:
       - eval_time: 1m

@@ -58,7 +58,6 @@ defaultContentType: application/json
 
 channels:
   jobs: {address: "{type}", description: Jobs that run as soon as a worker is free., <<: *jobs}
-  urgentJobs: {address: "urgent.{type}", description: Jobs that run before others that wait., <<: *jobs}
   orderedJobs: {address: "ordered.{type}", description: Jobs with the header `x-gaia-group`., <<: *jobs}
   requests:
     description: Requests to the dispatcher. The routing key is ignored.
@@ -114,7 +113,6 @@ channels:
 
 operations:
   runJob: {action: receive, channel: {$ref: "#/channels/jobs"}, reply: *reply, bindings: *publish}
-  runUrgentJob: {action: receive, channel: {$ref: "#/channels/urgentJobs"}, reply: *reply, bindings: *publish}
   runOrderedJob: {action: receive, channel: {$ref: "#/channels/orderedJobs"}, reply: *reply, bindings: *publish}
   answerRequest: {action: receive, channel: {$ref: "#/channels/requests"}, reply: *reply, bindings: *publish}
   sendResult: {action: send, channel: {$ref: "#/channels/results"}}

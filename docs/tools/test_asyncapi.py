@@ -157,7 +157,7 @@ def test_the_example_of_the_page_gets_its_result(rig: Rig) -> None:
 
 def test_built_in_jobs_and_rejections(rig: Rig, service: Service) -> None:
     start_worker(rig)
-    service.send("urgentJobs", "slow", {"ms": 200}, "gaia.noop.v1", {"x-gaia-subject": "ada"})
+    service.send("jobs", "slow", {"ms": 200}, "gaia.noop.v1", {"x-gaia-subject": "ada"})
     assert service.result("slow")["state"] == "succeeded"
     service.event("subjectEvent", "subject.done", "slow")
     service.event("subjectEvent", "subject.slow", "slow")

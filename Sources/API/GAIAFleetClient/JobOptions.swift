@@ -12,8 +12,6 @@ public struct JobOptions: Sendable, Equatable {
     public var attemptsMax: Int?
     /// The pauses between attempts.
     public var backoff: Backoff?
-    /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
-    public var isUrgent: Bool
     /// From -100 to 100; jobs with a higher one start first. Any value but 0 needs the mode `fair` and a running dispatcher.
     public var priority: Int
     /// The jobs of a group run one at a time, in the order that you sent them. This needs the mode `fair` and a running
@@ -30,11 +28,11 @@ public struct JobOptions: Sendable, Equatable {
     public init(
         delay: Duration? = nil, expiry: JobExpiry? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
         backoff: Backoff? = nil,
-        isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil, subject: String? = nil,
+        priority: Int = 0, group: JobGroup? = nil, subject: String? = nil,
         run: String? = nil, after: [Upstream] = []
     ) {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
-        (self.backoff, self.isUrgent, self.subject, self.after) = (backoff, isUrgent, subject, after)
+        (self.backoff, self.subject, self.after) = (backoff, subject, after)
         (self.priority, self.group, self.run, self.expiry) = (priority, group, run, expiry)
     }
 
@@ -49,7 +47,7 @@ public struct JobOptions: Sendable, Equatable {
             throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
         }
         (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
-        (job.isUrgent, job.producer, job.expiry) = (isUrgent, producer, expiry)
+        (job.producer, job.expiry) = (producer, expiry)
         (job.priority, job.group, job.run) = (priority, group, run)
         return job
     }

@@ -7,7 +7,6 @@ import FleetModel
 ///
 /// ```
 ///  producer ──type──▶ gaia.jobs ──<subsystem>.#──▶ gaia.jobs.<subsystem> ──▶ worker
-///       urgent.type ──▶        └─urgent.<subsystem>.#─▶ gaia.jobs.<subsystem>.high ──▶ the same worker, first
 ///       ordered.type ──▶ ├─ ordered.# ──▶ gaia.ordered ──▶ dispatcher            │
 ///                        └─ unroutable ─▶ gaia.unroutable                       │
 ///                                                                               ├─▶ gaia.results  <type>.<state>
@@ -46,23 +45,13 @@ package enum FleetBroker {
     /// The queue of a subsystem's jobs.
     package static func jobsQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem)" }
 
-    /// The queue of a subsystem's urgent jobs. It is a separate queue because quorum queues have no priorities before RabbitMQ 4.
-    package static func urgentQueue(_ subsystem: String) -> String { "gaia.jobs.\(subsystem).high" }
-
-    /// The queue of a subsystem's parked jobs. The broker stops returning them while a job queue is full, so each subsystem has its own.
+    /// The queue of a subsystem's parked jobs. The broker stops returning them while its job queue is full, so each subsystem has its own.
     package static func parkedQueue(_ subsystem: String) -> String { "gaia.parked.\(subsystem)" }
 
     /// The subsystem that a job queue belongs to.
     package static func subsystem(ofQueue queue: String) -> String {
-        let name = queue.hasPrefix("gaia.jobs.") ? queue.dropFirst("gaia.jobs.".count) : queue[...]
-        return String(name.hasSuffix(".high") ? name.dropLast(".high".count) : name)
+        queue.hasPrefix("gaia.jobs.") ? String(queue.dropFirst("gaia.jobs.".count)) : queue
     }
-
-    /// Whether a queue is for urgent jobs.
-    package static func isUrgent(queue: String) -> Bool { queue.hasSuffix(".high") }
-
-    /// The prefix of the routing key of an urgent job, before the type.
-    package static let urgentPrefix = "\(JobType.urgentLane)."
 
     /// The prefix of the routing key of a job with a group, before the type.
     package static let orderedPrefix = "\(JobType.orderedLane)."

@@ -45,12 +45,10 @@ extension AMQPDelivery {
     /// An older publish time is taken for a mistake, as in `gaia.publish_time`.
     private static let ageMax: Duration = .seconds(90 * 86_400)
 
-    /// The routing key without the prefix of an urgent job or of a job with a group.
+    /// The routing key without the prefix of a job with a group.
     package var routedType: String {
-        for prefix in [FleetBroker.urgentPrefix, FleetBroker.orderedPrefix] where routingKey.hasPrefix(prefix) {
-            return String(routingKey.dropFirst(prefix.count))
-        }
-        return routingKey
+        let prefix = FleetBroker.orderedPrefix
+        return routingKey.hasPrefix(prefix) ? String(routingKey.dropFirst(prefix.count)) : routingKey
     }
 
     /// When the message was published, in milliseconds since 1970, if it says so. Impossible times are ignored.
@@ -219,10 +217,7 @@ extension Job {
             body: payload)
     }
 
-    package var routingKey: String {
-        if group != nil { return FleetBroker.orderedPrefix + type.name }
-        return isUrgent ? FleetBroker.urgentPrefix + type.name : type.name
-    }
+    package var routingKey: String { group == nil ? type.name : FleetBroker.orderedPrefix + type.name }
 
     /// Reads a message from any AMQP client. Checks the properties, but not the payload.
     ///
@@ -249,7 +244,6 @@ extension Job {
             throw Rejection(.malformed, "the header table nests too deeply; remove the nested headers")
         }
         try delivery.checkHeaders(allowing: JobHeader.options)
-        let isUrgent = delivery.routingKey.hasPrefix(FleetBroker.urgentPrefix)
         let name = properties.type ?? delivery.routedType
         let type: JobType
         do {
@@ -277,7 +271,7 @@ extension Job {
             attemptsMax: try delivery.number(JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling)).map {
                 Int($0)
             },
-            backoff: try Self.backoff(properties.headers), isUrgent: isUrgent,
+            backoff: try Self.backoff(properties.headers),
             run: try Self.text(JobHeader.run, properties.headers), producer: properties.appID)
         if let flaw = Job.flaw(inRun: run) { throw Rejection(.malformed, "the header \(JobHeader.run): \(flaw)") }
         expiry = try delivery.jobExpiry()

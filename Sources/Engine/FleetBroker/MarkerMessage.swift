@@ -1,15 +1,6 @@
 import AMQPClient
 import FleetModel
 
-extension JobQueue {
-    /// The name of the queue in the broker.
-    package var name: String { isUrgent ? FleetBroker.urgentQueue(subsystem) : FleetBroker.jobsQueue(subsystem) }
-
-    package init(name: String) {
-        self.init(subsystem: FleetBroker.subsystem(ofQueue: name), isUrgent: FleetBroker.isUrgent(queue: name))
-    }
-}
-
 extension QueueMarker {
     /// No job has this type, because it has no version.
     package static let type = "gaia.marker"
@@ -17,8 +8,7 @@ extension QueueMarker {
 
     package var message: AMQPMessage {
         AMQPMessage(
-            exchange: FleetBroker.jobsExchange,
-            routingKey: "\(queue.isUrgent ? FleetBroker.urgentPrefix : "")\(queue.subsystem).marker",
+            exchange: FleetBroker.jobsExchange, routingKey: "\(subsystem).marker",
             properties: AMQPProperties(messageID: secret, type: Self.type, headers: [Self.timeHeader: .int(time)]),
             body: [])
     }
@@ -30,6 +20,6 @@ extension QueueMarker {
             0..<1 << 56 ~= time,
             let secret = properties.messageID, Job.flaw(inKey: secret) == nil
         else { return nil }
-        self.init(queue: JobQueue(name: delivery.queue), time: time, secret: secret)
+        self.init(subsystem: FleetBroker.subsystem(ofQueue: delivery.queue), time: time, secret: secret)
     }
 }

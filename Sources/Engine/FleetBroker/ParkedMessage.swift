@@ -8,7 +8,6 @@ package struct ParkedMessage: Sendable {
     package let age: Duration
     private let since: Int64
     private let original: AMQPMessage
-    private let isUrgent: Bool
 
     /// Room for the headers that the broker adds when it returns a message.
     private static let brokerHeaderBytes = 1_000
@@ -29,7 +28,6 @@ package struct ParkedMessage: Sendable {
         self.since = since
         self.original = original
         age = .milliseconds(now - since)
-        isUrgent = FleetBroker.isUrgent(queue: delivery.queue)
     }
 
     /// A tenth of the age, from 1 to 10 s. So a job soon finds another worker if there is one, and costs little if there is none.
@@ -45,7 +43,7 @@ package struct ParkedMessage: Sendable {
             toFit: frameMax - Self.brokerHeaderBytes,
             keeping: Set(JobHeader.options + [JobHeader.parkedAt]))
         return AMQPMessage(
-            exchange: FleetBroker.parkedExchange, routingKey: (isUrgent ? FleetBroker.urgentPrefix : "") + type.name,
+            exchange: FleetBroker.parkedExchange, routingKey: type.name,
             mandatory: true, properties: properties, body: original.body)
     }
 }

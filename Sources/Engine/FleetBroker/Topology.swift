@@ -30,15 +30,15 @@ extension FleetBroker {
             AMQPBinding(queue: orderedQueue, exchange: jobsExchange, routingKey: orderedPrefix + "#"),
         ]
         for subsystem in Set(subsystems).sorted() {
-            for (queue, prefix) in [(jobsQueue(subsystem), ""), (urgentQueue(subsystem), urgentPrefix)] {
-                topology.queues.append(AMQPQueue(name: queue, arguments: quorumWithDeadLetters))
-                let types = "\(prefix)\(subsystem).#"
-                topology.bindings += [
-                    AMQPBinding(queue: queue, exchange: jobsExchange, routingKey: types),
-                    AMQPBinding(queue: parkedQueue(subsystem), exchange: parkedExchange, routingKey: types),
-                ]
-            }
-            topology.queues.append(AMQPQueue(name: parkedQueue(subsystem), arguments: returningToJobs))
+            let (jobs, parked, types) = (jobsQueue(subsystem), parkedQueue(subsystem), "\(subsystem).#")
+            topology.queues += [
+                AMQPQueue(name: jobs, arguments: quorumWithDeadLetters),
+                AMQPQueue(name: parked, arguments: returningToJobs),
+            ]
+            topology.bindings += [
+                AMQPBinding(queue: jobs, exchange: jobsExchange, routingKey: types),
+                AMQPBinding(queue: parked, exchange: parkedExchange, routingKey: types),
+            ]
         }
         return topology
     }

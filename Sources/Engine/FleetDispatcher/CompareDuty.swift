@@ -14,7 +14,7 @@ final class CompareDuty: Duty {
         var connectedSince: ContinuousClock.Instant?
         /// The next page of the present pass; nil between two passes.
         var page: Int64?
-        var findings: [JobQueue: QueueFindings] = [:]
+        var findings: [String: QueueFindings] = [:]
         var nextPassAt = ContinuousClock.now
         /// How many more passes hurry. One finds the jobs that wait, and the next those that are lost.
         var hurried = 0
@@ -54,7 +54,7 @@ final class CompareDuty: Duty {
         guard let page = state.page ?? (state.nextPassAt <= .now ? 0 : nil) else { return Self.markerPoll }
 
         let began = ContinuousClock.now
-        var findings: [JobQueue: QueueFindings] = [:]
+        var findings: [String: QueueFindings] = [:]
         // After an error the pass goes on behind these pages, so that they cannot block the rest of the table.
         state.page = page + QueueComparison.pagesPerStep
         state.page = try await comparison.scan(from: page, wait: Self.passInterval, into: &findings)?.next
@@ -70,14 +70,15 @@ final class CompareDuty: Duty {
         return Self.markerPoll
     }
 
-    private func endPass(_ findings: [JobQueue: QueueFindings], term: Int64) async throws {
-        for (queue, found) in findings where found.lost > 0 {
-            logger.warning("publishing again \(counted(found.lost, "job")) that had no message in \(queue.name)")
+    private func endPass(_ findings: [String: QueueFindings], term: Int64) async throws {
+        for (subsystem, found) in findings where found.lost > 0 {
+            let queue = FleetBroker.jobsQueue(subsystem)
+            logger.warning("publishing again \(counted(found.lost, "job")) that had no message in \(queue)")
         }
-        for case (let queue, .failed(let reason)) in try await comparison.mark(
+        for case (let subsystem, .failed(let reason)) in try await comparison.mark(
             findings, patience: QueueComparison.markerInterval)
         {
-            logger.warning("\(queue.name) cannot be compared with the ledger: \(reason)")
+            logger.warning("\(FleetBroker.jobsQueue(subsystem)) cannot be compared with the ledger: \(reason)")
         }
         let results = try await comparison.store.resendResults(term: term)
         if results > 0 {

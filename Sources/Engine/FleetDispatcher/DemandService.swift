@@ -78,11 +78,6 @@ struct DemandService: Sendable {
 
 extension AMQPSession {
     fileprivate func queued(_ subsystem: String) async throws -> (messages: Int, consumers: Int) {
-        var sum = (messages: 0, consumers: 0)
-        for queue in [FleetBroker.jobsQueue(subsystem), FleetBroker.urgentQueue(subsystem)] {
-            guard let status = try await queueStatus(queue) else { continue }
-            sum = (sum.messages + status.messages, sum.consumers + status.consumers)
-        }
-        return sum
+        try await queueStatus(FleetBroker.jobsQueue(subsystem)).map { ($0.messages, $0.consumers) } ?? (0, 0)
     }
 }

@@ -46,7 +46,7 @@ package struct QueueComparison: Sendable {
     /// - Parameter wait: a job that has waited less than this needs no marker yet.
     /// - Returns: the next page, and the number of pages; nil after the last.
     package func scan(
-        from first: Int64, wait: Duration, into findings: inout [JobQueue: QueueFindings]
+        from first: Int64, wait: Duration, into findings: inout [String: QueueFindings]
     ) async throws -> (next: Int64, pages: Int64)? {
         let next = first + Self.pagesPerStep
         let pages = try await store.compare(pages: first..<next, wait: wait, into: &findings)
@@ -56,25 +56,27 @@ package struct QueueComparison: Sendable {
     /// Marks the queues that have unchecked jobs. A problem with one queue does not affect the others.
     ///
     /// - Parameter patience: how long to wait for an earlier marker before another is published.
-    package func mark(_ findings: [JobQueue: QueueFindings], patience: Duration) async throws -> [JobQueue: Mark] {
-        let queues = findings.filter { $1.unchecked > 0 }.keys
-        if queues.isEmpty { return [:] }
+    /// - Returns: the marks, by subsystem.
+    package func mark(_ findings: [String: QueueFindings], patience: Duration) async throws -> [String: Mark] {
+        let subsystems = findings.filter { $1.unchecked > 0 }.keys
+        if subsystems.isEmpty { return [:] }
         return try await AMQPSession.withConnection(amqp) { session in
-            var marks: [JobQueue: Mark] = [:]
-            for queue in queues {
-                do { marks[queue] = try await mark(queue, patience, session) } catch let error as AMQPError {
-                    marks[queue] = .failed("\(error)")
+            var marks: [String: Mark] = [:]
+            for subsystem in subsystems {
+                do { marks[subsystem] = try await mark(subsystem, patience, session) } catch let error as AMQPError {
+                    marks[subsystem] = .failed("\(error)")
                 }
             }
             return marks
         }
     }
 
-    private func mark(_ queue: JobQueue, _ patience: Duration, _ session: AMQPSession) async throws -> Mark {
-        guard let (marker, isDue) = try await store.marker(for: queue, patience: patience) else {
+    private func mark(_ subsystem: String, _ patience: Duration, _ session: AMQPSession) async throws -> Mark {
+        guard let (marker, isDue) = try await store.marker(for: subsystem, patience: patience) else {
             return .failed("the database's clock was set back")
         }
-        guard let status = try await session.queueStatus(queue.name) else { return .missing }
+        let queue = FleetBroker.jobsQueue(subsystem)
+        guard let status = try await session.queueStatus(queue) else { return .missing }
         if status.messages == 0, status.consumers > 0 {
             try await store.passed(marker)
             return .pending
@@ -86,7 +88,7 @@ package struct QueueComparison: Sendable {
         guard outcomes == [.confirmed] else { return .failed("the broker did not accept a marker: \(outcomes[0])") }
         // RabbitMQ also reports no messages and no consumers if the queue does not answer in time. If it counts the marker and
         // nothing else, it was empty.
-        if status.messages == 0, try await session.queueStatus(queue.name)?.messages == 1 {
+        if status.messages == 0, try await session.queueStatus(queue)?.messages == 1 {
             try await store.passed(marker)
         }
         return .pending

@@ -186,19 +186,15 @@ struct UnroutableService: Sendable {
     private func declareQueues(of subsystem: String) async throws -> Bool {
         do {
             let topology = FleetBroker.topology(subsystems: [subsystem])
-            if try await isQueueMissing(subsystem) { try await Task.sleep(for: Self.absence) }
+            let hasQueue = try await AMQPSession.withConnection(configuration.amqp) {
+                try await $0.hasQueue(FleetBroker.jobsQueue(subsystem))
+            }
+            if !hasQueue { try await Task.sleep(for: Self.absence) }
             return try await FleetBroker.provide(topology, configuration.amqp, logger: logger)
         } catch let error as AMQPError {
             guard error.isLasting else { throw error }
             logger.warning("the queues of \(subsystem) cannot be declared: \(error)")
             return false
-        }
-    }
-
-    private func isQueueMissing(_ subsystem: String) async throws -> Bool {
-        try await AMQPSession.withConnection(configuration.amqp) { session in
-            if try await !session.hasQueue(FleetBroker.jobsQueue(subsystem)) { return true }
-            return try await !session.hasQueue(FleetBroker.urgentQueue(subsystem))
         }
     }
 }

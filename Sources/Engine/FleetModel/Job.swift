@@ -24,8 +24,6 @@ public struct Job: Sendable, Equatable {
     public var attemptsMax: Int?
     /// The pauses between attempts. If nil, the type's retry policy decides.
     public var backoff: Backoff?
-    /// Whether the job overtakes all waiting jobs of its subsystem that are not urgent.
-    public var isUrgent = false
     /// From -100 to 100. Of the waiting jobs of a subsystem, those with the highest priority start first. Any value but 0 needs a
     /// subsystem in the mode `fair`.
     public var priority = 0
@@ -39,7 +37,7 @@ public struct Job: Sendable, Equatable {
     package init(
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil, traceparent: String? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
-        backoff: Backoff? = nil, isUrgent: Bool = false, priority: Int = 0, group: JobGroup? = nil,
+        backoff: Backoff? = nil, priority: Int = 0, group: JobGroup? = nil,
         run: String? = nil, producer: String? = nil
     ) {
         self.type = type
@@ -52,7 +50,6 @@ public struct Job: Sendable, Equatable {
         self.deadline = deadline
         self.attemptsMax = attemptsMax
         self.backoff = backoff
-        self.isUrgent = isUrgent
         self.priority = priority
         self.group = group
         self.run = run

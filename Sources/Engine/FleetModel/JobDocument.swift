@@ -8,7 +8,7 @@ import JSONText
 /// ```
 ///
 /// `type`, `key` and `payload` are required. Optional: `delay_ms`, `expires_at` or `expires_in_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
-/// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `urgent` (true or false), `after` (see ``Upstream``), `priority`, and
+/// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `after` (see ``Upstream``), `priority`, and
 /// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
@@ -95,10 +95,6 @@ public struct JobDocument: Sendable, Equatable {
         if let text = try fields.string("backoff") {
             do { backoff = try Backoff(parsing: text) } catch { throw InvalidJobDocument(error.description) }
         }
-        let urgent = fields["urgent"].map { String(Substring($0)) }
-        guard let isUrgent = [nil: false, "false": false, "true": true][urgent] else {
-            throw InvalidJobDocument("'urgent' must be true or false")
-        }
         let delayMax = Int(Self.delayMax.milliseconds)
         let delay = try fields.integer("delay_ms", 0...delayMax)
         self.payload = String(Substring(payload))
@@ -108,7 +104,7 @@ public struct JobDocument: Sendable, Equatable {
             correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
             deadline: try fields.integer("deadline_ms", 1...delayMax).map { .milliseconds($0) },
             attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
-            isUrgent: isUrgent, run: try fields.string("run"))
+            run: try fields.string("run"))
         if let flaw = Job.flaw(inRun: job.run) { throw InvalidJobDocument(flaw) }
         job.expiry = try JobExpiry(
             at: fields.string("expires_at"),
@@ -154,7 +150,7 @@ public struct JobDocument: Sendable, Equatable {
 
     private static let names = [
         "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
-        "backoff", "urgent", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
+        "backoff", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
         "run", "expires_at", "expires_in_ms",
     ]
 }
@@ -190,7 +186,6 @@ extension JobDocument {
         if let subject = job.subject { text.member("subject", subject) }
         if let run = job.run { text.member("run", run) }
         if let backoff = job.backoff { text.member("backoff", backoff.description) }
-        if job.isUrgent { text.member("urgent", json: "true") }
         if job.priority != 0 { text.member("priority", job.priority) }
         if let group = job.group {
             text.member("group", group.name)

@@ -69,7 +69,6 @@ extension Job {
         guard let group else { return nil }
         guard (1...200).contains(group.name.utf8.count), !group.name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F })
         else { return "the name of a group must be 1 to 200 bytes of printable text; hash a longer one" }
-        if isUrgent { return "a job of a group cannot be urgent, because it must not overtake; give it a priority" }
         guard let debounce = group.debounce else { return nil }
         guard (.milliseconds(1)...JobGroup.Debounce.timeMax).contains(debounce.quietTime) else {
             return "the quiet time of a debounce must be from 1 ms to a day"

@@ -14,8 +14,6 @@ public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleB
     /// state.
     package static let subsystemBytesMax = 40
 
-    /// The first word in the routing key of an urgent job. No subsystem can have this name.
-    package static let urgentLane = "urgent"
     /// The first word in the routing key of a job with a group. No subsystem can have this name.
     package static let orderedLane = "ordered"
 
@@ -27,7 +25,7 @@ public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleB
         let parts = name.utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts.count >= 2, let first = parts.first, let last = parts.last,
             parts.dropLast().allSatisfy(Self.isPart), first.count <= Self.subsystemBytesMax,
-            !first.elementsEqual(Self.urgentLane.utf8), !first.elementsEqual(Self.orderedLane.utf8), last.count >= 2,
+            !first.elementsEqual(Self.orderedLane.utf8), last.count >= 2,
             last.first == UInt8(ascii: "v"),
             last.dropFirst().allSatisfy(Self.isDigit)
         else { throw JobTypeError(name: name) }
@@ -49,7 +47,7 @@ public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleB
 
     /// Whether a text is a valid name for a subsystem.
     package static func isSubsystem(_ text: String) -> Bool {
-        text.utf8.count <= subsystemBytesMax && text != urgentLane && text != orderedLane && isPart(text.utf8[...])
+        text.utf8.count <= subsystemBytesMax && text != orderedLane && isPart(text.utf8[...])
     }
 
     private static func isPart(_ part: Substring.UTF8View) -> Bool {
@@ -68,7 +66,7 @@ public struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible 
     public var description: String {
         "'\(name)' is not a valid job type; write SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, for example "
             + "api.request.v1. SUBSYSTEM can have at most \(JobType.subsystemBytesMax) characters and cannot be "
-            + "'\(JobType.urgentLane)' or '\(JobType.orderedLane)'"
+            + "'\(JobType.orderedLane)'"
     }
 }
 

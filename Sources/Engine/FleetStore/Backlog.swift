@@ -148,19 +148,19 @@ extension FleetStore {
     package func taken(by owner: WorkerEpoch, request: String) async throws -> [TakenJob] {
         try await pool.execute(SQL.takenJobs, owner.values + [.text(request)]).map { row in
             let identity = try JobIdentity(subsystem: row.get(0), key: row.get(1))
-            let skips: Bool = try row.get(14)
+            let skips: Bool = try row.get(13)
             let job = Job(
                 type: try JobType(validating: row.get(3)), key: identity.key,
                 payload: Array(try row.get(4, as: String.self).utf8), replyTo: try row.get(5),
                 correlationID: try row.get(6), subject: try row.get(7), traceparent: try row.get(8),
                 // Each entrance checks the backoff. If somebody has changed it by hand since, the type's own applies.
                 backoff: try row.get(10, as: String?.self).flatMap { try? Backoff(parsing: $0) },
-                isUrgent: try row.get(11), priority: Int(try row.get(12, as: Int16.self)),
-                group: try row.get(13, as: String?.self).map { JobGroup($0, onFailure: skips ? .skip : .block) },
-                run: try row.get(17), producer: try row.get(9))
+                priority: Int(try row.get(11, as: Int16.self)),
+                group: try row.get(12, as: String?.self).map { JobGroup($0, onFailure: skips ? .skip : .block) },
+                run: try row.get(16), producer: try row.get(9))
             return TakenJob(
-                delivery: BacklogDelivery(identity, takenAt: try row.get(2)), job: job, isNew: try row.get(15),
-                age: .milliseconds(try row.get(16, as: Int64.self)))
+                delivery: BacklogDelivery(identity, takenAt: try row.get(2)), job: job, isNew: try row.get(14),
+                age: .milliseconds(try row.get(15, as: Int64.self)))
         }
     }
 

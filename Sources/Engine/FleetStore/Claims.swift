@@ -244,8 +244,7 @@ extension FleetStore {
             .textArray(requests.map { $0.job.subject }), .textArray(requests.map { $0.job.traceparent }),
             .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.attemptsMax) }),
             .int64Array(requests.map { $0.job.deadline?.milliseconds }), .boolArray(requests.map { $0.isRepeatable }),
-            .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
-            .textArray(requests.map { $0.job.run }),
+            .textArray(requests.map { $0.job.backoff?.description }), .textArray(requests.map { $0.job.run }),
             .timestampArray(requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) }),
         ]
     }

@@ -18,7 +18,7 @@ extension FleetStore {
         try await pool.execute(SQL.knownSubsystems, []).map { try $0.get(0, as: String.self) }
     }
 
-    /// - Parameter queued: the sum of the subsystem's queues; nil if the broker does not answer.
+    /// - Parameter queued: the state of the subsystem's queue; nil if the broker does not answer.
     /// - Returns: nil if it is not known without the broker.
     package func demand(of subsystem: String, queued: (messages: Int, consumers: Int)?) async throws -> Demand? {
         let values: [PostgresValue] = [

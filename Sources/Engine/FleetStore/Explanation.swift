@@ -30,7 +30,7 @@ package struct JobDiagnostics: Sendable {
     package let deadlineAt: String?
     package let isLate: Bool
     package let crashes: Int
-    package let isUrgent, isRepeatable: Bool
+    package let isRepeatable: Bool
     /// When its message was last expected to exist, and whether a comparison with its queue has shown that it is lost since.
     package let messageSeenAt: String?
     package let isMessageLost: Bool
@@ -89,7 +89,7 @@ extension FleetStore {
             waitsForJobs: try row.get("waits_for_jobs", as: Bool?.self) ?? false,
             stepWait: try text("step_wait"), deadlineAt: try time("deadline_at"),
             isLate: try row.get("is_late", as: Bool?.self) ?? false,
-            crashes: Int(try row.get("crashes", as: Int16.self)), isUrgent: try row.get("urgent"),
+            crashes: Int(try row.get("crashes", as: Int16.self)),
             isRepeatable: try row.get("repeatable"), messageSeenAt: try time("message_seen_at"),
             isMessageLost: try row.get("is_lost", as: Bool?.self) ?? false, owner: owner,
             scheduledReason: try text("scheduled_reason"), isDue: try row.get("is_due", as: Bool?.self) ?? false,

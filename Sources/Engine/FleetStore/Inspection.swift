@@ -38,7 +38,6 @@ package struct JobRecord: Sendable {
     package let crashes: Int
     /// The producer's own backoff.
     package let backoff: String?
-    package let isUrgent: Bool
     package let priority: Int
     package let group: JobGroup?
     /// The key of the debounced job that ran in its place.
@@ -132,7 +131,7 @@ extension FleetStore {
                 claimedAt: try time(row, "claimed_at"), finishedAt: try time(row, "finished_at"),
                 output: try row.get("output"), errors: try row.get("errors"),
                 progress: try row.get("progress"), crashes: Int(try row.get("crashes", as: Int16.self)),
-                backoff: try row.get("backoff"), isUrgent: try row.get("urgent"),
+                backoff: try row.get("backoff"),
                 priority: Int(try row.get("priority", as: Int16.self)), group: try JobGroup(row),
                 replacedBy: try row.get("replaced_by"), run: try row.get("run"),
                 traceparent: try row.get("traceparent"), wait: try row.get("wait"),

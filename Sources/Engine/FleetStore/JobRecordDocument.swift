@@ -40,7 +40,6 @@ extension JobRecord {
         if let progress { json.member("progress", json: progress) }
         json.member("crashes", crashes)
         add("backoff", backoff)
-        json.member("urgent", json: isUrgent ? "true" : "false")
         json.member("priority", priority)
         add("group", group?.name)
         add("group_failure", group?.onFailure.rawValue)

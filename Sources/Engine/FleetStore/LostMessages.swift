@@ -13,7 +13,7 @@ package struct QueueFindings: Sendable, Equatable {
 
 /// A row of `gaia.queue`.
 package struct QueueRecord: Sendable, Equatable {
-    package let queue: JobQueue
+    package let subsystem: String
     /// All messages from before this time were delivered, or are lost.
     package let checkedUntil: PostgresTimestamp?
     /// How many jobs had lost their message, if the last was found less than an hour ago.
@@ -25,19 +25,19 @@ extension FleetStore {
     /// The most unsettled deliveries that a worker can have from one queue: the largest possible prefetch limit.
     package static let unsettledMax = 2_000
 
-    /// Schedules the jobs in these pages of the table whose message is lost, and adds what it found to `findings`.
+    /// Schedules the jobs in these pages of the table whose message is lost, and adds what it found to `findings`, by subsystem.
     ///
     /// - Parameter wait: a job that has waited less than this does not count as unchecked.
     /// - Returns: the number of pages in the table.
     package func compare(
-        pages: Range<Int64>, wait: Duration, into findings: inout [JobQueue: QueueFindings]
+        pages: Range<Int64>, wait: Duration, into findings: inout [String: QueueFindings]
     ) async throws -> Int64 {
         let values = [pages.lowerBound, pages.upperBound, wait.milliseconds, Self.recheckAfter.milliseconds]
         let answers = try await pool.pipeline([(SQL.queueCompare, values.map { .int64($0) }), (SQL.jobPages, [])])
         for row in answers[0] {
-            let queue = try JobQueue(subsystem: row.get(0), isUrgent: row.get(1))
-            findings[queue, default: QueueFindings()].lost += try row.get(2, as: Int.self)
-            findings[queue, default: QueueFindings()].unchecked += try row.get(3, as: Int.self)
+            let subsystem: String = try row.get(0)
+            findings[subsystem, default: QueueFindings()].lost += try row.get(1, as: Int.self)
+            findings[subsystem, default: QueueFindings()].unchecked += try row.get(2, as: Int.self)
         }
         return try answers[1].only().get(0)
     }
@@ -46,10 +46,10 @@ extension FleetStore {
     ///
     /// - Parameter patience: while an earlier marker is in the queue, the next is due only after this time.
     /// - Returns: nil if the database's clock was set back. Then the next call starts afresh.
-    package func marker(for queue: JobQueue, patience: Duration) async throws -> (marker: QueueMarker, isDue: Bool)? {
-        try await pool.execute(SQL.queueOpen, queue.values + [.int64(patience.milliseconds)]).first.map { row in
+    package func marker(for subsystem: String, patience: Duration) async throws -> (marker: QueueMarker, isDue: Bool)? {
+        try await pool.execute(SQL.queueOpen, [.text(subsystem), .int64(patience.milliseconds)]).first.map { row in
             let time = try row.get(1, as: PostgresTimestamp.self).microsecondsSinceUnixEpoch
-            return (QueueMarker(queue: queue, time: time, secret: try row.get(0)), try row.get(2))
+            return (QueueMarker(subsystem: subsystem, time: time, secret: try row.get(0)), try row.get(2))
         }
     }
 
@@ -92,9 +92,7 @@ extension FleetStore {
     /// The queues that were ever compared with the ledger.
     package func queueRecords() async throws -> [QueueRecord] {
         try await pool.execute(SQL.queueList).map { row in
-            try QueueRecord(
-                queue: JobQueue(subsystem: row.get(0), isUrgent: row.get(1)), checkedUntil: row.get(2),
-                lostJobs: row.get(3))
+            try QueueRecord(subsystem: row.get(0), checkedUntil: row.get(1), lostJobs: row.get(2))
         }
     }
 
@@ -130,12 +128,8 @@ extension FleetStore {
     }
 }
 
-extension JobQueue {
-    fileprivate var values: [PostgresValue] { [.text(subsystem), .bool(isUrgent)] }
-}
-
 extension QueueMarker {
     fileprivate var values: [PostgresValue] {
-        queue.values + [.timestamp(PostgresTimestamp(microsecondsSinceUnixEpoch: time))]
+        [.text(subsystem), .timestamp(PostgresTimestamp(microsecondsSinceUnixEpoch: time))]
     }
 }

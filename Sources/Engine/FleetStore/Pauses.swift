@@ -9,7 +9,7 @@ package struct Pauses: Sendable, Equatable {
     /// A scope as people read it.
     package static func text(_ scope: String) -> String { scope == fleet ? "the fleet" : scope }
 
-    /// How long after a cancellation the queues of a paused subsystem are searched.
+    /// How long after a cancellation the queue of a paused subsystem is searched.
     package static let searchTime: Duration = .seconds(600)
 
     private let scopes: Set<String>
@@ -26,7 +26,7 @@ package struct Pauses: Sendable, Equatable {
     /// Whether jobs of this type must not start. Those that arrive are held.
     package func isPaused(type: JobType) -> Bool { scopes.contains(type.name) || isPaused(subsystem: type.subsystem) }
 
-    /// Whether workers must not consume the subsystem's queues. After a cancellation they do consume them, and hold the jobs: the
+    /// Whether workers must not consume the subsystem's queue. After a cancellation they do consume it, and hold the jobs: the
     /// cancelled job may be in a queue, and only its message says who waits for its result.
     package func stopsQueues(of subsystem: String) -> Bool {
         isPaused(subsystem: subsystem) && !searched.contains(subsystem)

@@ -112,11 +112,11 @@ extension FleetStore {
             throw InvalidRow(description: "its type \(type) does not belong to the subsystem \(identity.subsystem)")
         }
         if let flaw = Job.flaw(inKey: identity.key) { throw InvalidRow(description: flaw) }
-        let needsNormalising: Bool = try row.get(13)
+        let needsNormalising: Bool = try row.get(12)
         var payload: String = try row.get(5)
         // A flaw in one job must not hold up the others: `normalise` discards that job.
         var (backoff, flaw) = Self.backoff(try row.get(11))
-        let bytes: Int64 = try row.get(14)
+        let bytes: Int64 = try row.get(13)
         if needsNormalising, bytes > payloadBytesMax {
             flaw = JobFlaw(
                 code: "too-large",
@@ -134,8 +134,8 @@ extension FleetStore {
             job: Job(
                 type: type, key: identity.key, payload: Array(payload.utf8), replyTo: try row.get(6),
                 correlationID: try row.get(7), subject: try row.get(8), traceparent: try row.get(9),
-                backoff: backoff, isUrgent: try row.get(12), run: try row.get(16), producer: try row.get(10)),
-            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(15),
+                backoff: backoff, run: try row.get(15), producer: try row.get(10)),
+            dueAt: try row.get(2), reason: try row.get(3), isForBacklog: try row.get(14),
             needsNormalising: needsNormalising, flaw: flaw)
     }
 
@@ -345,7 +345,7 @@ extension FleetStore {
             .textArray(requests.map { $0.job.producer }), .int32Array(requests.map { Int32($0.job.attemptsMax ?? 0) }),
             .int64Array(requests.map { $0.delay.milliseconds }),
             .int64Array(requests.map { $0.job.deadline?.milliseconds }),
-            .textArray(requests.map { $0.job.backoff?.description }), .boolArray(requests.map { $0.job.isUrgent }),
+            .textArray(requests.map { $0.job.backoff?.description }),
             .int32Array(requests.map { Int32(clamping: $0.job.priority) }),
             .textArray(requests.map { $0.job.group?.name }),
             .boolArray(requests.map { $0.job.group?.onFailure == .skip }),

@@ -42,7 +42,7 @@ package struct CronSchedule: Sendable {
         ]
         return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
             && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
-            && (job.attemptsMax, job.deadline, job.isUrgent) == (record.attemptsMax, record.deadline, record.isUrgent)
+            && (job.attemptsMax, job.deadline) == (record.attemptsMax, record.deadline)
             && job.priority == record.priority && job.group == record.group && job.expiry?.duration == record.expiresIn
     }
 }
@@ -53,7 +53,6 @@ package struct CronRecord: Sendable {
     package let replyTo, correlationID, subject, backoff: String?
     package let attemptsMax: Int?
     package let deadline, expiresIn: Duration?
-    package let isUrgent: Bool
     package let priority: Int
     package let group: JobGroup?
     package let paused: Bool
@@ -81,7 +80,7 @@ package struct CronRecord: Sendable {
         (type, payload) = try (row.get("type"), row.get("payload"))
         (catchUp, overlap) = try (row.get("catch_up"), row.get("overlap"))
         (replyTo, correlationID) = try (row.get("reply_to"), row.get("correlation_id"))
-        (subject, backoff, isUrgent) = try (row.get("subject"), row.get("backoff"), row.get("urgent"))
+        (subject, backoff) = try (row.get("subject"), row.get("backoff"))
         (priority, group) = try (Int(row.get("priority", as: Int16.self)), JobGroup(row))
         let attempts = Int(try row.get("attempts_max", as: Int32.self))
         attemptsMax = attempts == 0 ? nil : attempts
@@ -254,7 +253,6 @@ extension FleetStore {
                 .text(first.description), .bool(cron.expression.isEveryHour), .bool(movesTicks), optional(job.replyTo),
                 optional(job.correlationID), optional(job.subject), .int32(Int32(job.attemptsMax ?? 0)),
                 job.deadline.map { .int64($0.milliseconds) } ?? .null, optional(job.backoff?.description),
-                .bool(job.isUrgent),
             ]
             let debounce = job.group?.debounce
             let order: [PostgresValue] = [

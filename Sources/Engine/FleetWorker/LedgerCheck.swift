@@ -94,8 +94,8 @@ extension Worker {
 
 /// What a worker has learned from the broker and not yet told the ledger.
 final class BrokerHints: Sendable {
-    /// Subsystems whose messages may be lost, and the last marker of each queue.
-    private let state = Mutex<(doubts: Set<String>, markers: [JobQueue: QueueMarker])>(([], [:]))
+    /// Subsystems whose messages may be lost, and the last marker of each subsystem.
+    private let state = Mutex<(doubts: Set<String>, markers: [String: QueueMarker])>(([], [:]))
     private let lastDoubt = Mutex<ContinuousClock.Instant?>(nil)
     let wakeUp = AsyncSignal()
 
@@ -108,7 +108,7 @@ final class BrokerHints: Sendable {
         wakeUp.notify()
     }
 
-    func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.queue] = marker } }
+    func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.subsystem] = marker } }
 
     /// Doubts stay until they are reported. A marker can be dropped, because the leader publishes another.
     func report(doubts report: ([String]) async throws -> Void, markers pass: (QueueMarker) async throws -> Void)

@@ -125,13 +125,11 @@ public final class Worker: Service {
         amqp.connectionName = "\(configuration.name) consuming"
         consumer = AMQPConsumer(
             configuration: amqp,
-            subscriptions: subsystems.flatMap { subsystem in
-                [FleetBroker.urgentQueue(subsystem), FleetBroker.jobsQueue(subsystem)].map {
-                    AMQPSubscription(
-                        queue: $0,
-                        prefetch: configuration.prefetch(of: subsystem, slots: configuration.slotCount(of: subsystem)),
-                        consumerTag: configuration.name)
-                }
+            subscriptions: subsystems.map { subsystem in
+                AMQPSubscription(
+                    queue: FleetBroker.jobsQueue(subsystem),
+                    prefetch: configuration.prefetch(of: subsystem, slots: configuration.slotCount(of: subsystem)),
+                    consumerTag: configuration.name)
             },
             topology: topology, logger: logger,
             onEvent: { [brokerHints, consuming, subsystems] event in

@@ -80,11 +80,10 @@ extension Worker {
         return count <= 16 ? .shared : nil
     }
 
-    /// Sets the prefetch limit of a subsystem's queues for this many slots.
+    /// Sets the prefetch limit of a subsystem's queue for this many slots.
     private func consume(_ subsystem: String, slots: Int) {
-        for queue in [FleetBroker.urgentQueue(subsystem), FleetBroker.jobsQueue(subsystem)] {
-            consumer.limit(queue: queue, prefetch: slots == 0 ? 0 : configuration.prefetch(of: subsystem, slots: slots))
-        }
+        let prefetch = slots == 0 ? 0 : configuration.prefetch(of: subsystem, slots: slots)
+        consumer.limit(queue: FleetBroker.jobsQueue(subsystem), prefetch: prefetch)
     }
 
     // MARK: Handlers

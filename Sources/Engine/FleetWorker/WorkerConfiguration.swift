@@ -19,7 +19,7 @@ package struct WorkerConfiguration: Sendable {
     package var settings = WorkerSettings()
     package var shared = SharedSettings()
     /// How many resources a subsystem has, if each of its jobs needs one, such as a browser tab. The slots of such a subsystem
-    /// are not lent. Each of its two queues delivers at most this many jobs.
+    /// are not lent. Its queue delivers at most this many jobs.
     package var slotLimits: [String: Int] = [:]
     /// Whether the process exits with status 70 when handlers ignore their cancellation until the lease has ended. Other workers
     /// may run their jobs then, and only exiting stops them. If false, ``Worker/run()`` throws ``HandlersOverrun``, and the

@@ -78,9 +78,7 @@ extension Worker {
             guard let load = loads[subsystem], load.slots > 0 else { continue }
             // A worker that still has as many messages as it may prefetch does not subscribe again yet.
             if load.busy + load.waiting >= configuration.prefetch(of: subsystem, slots: load.slots) { continue }
-            for queue in [FleetBroker.urgentQueue(subsystem), FleetBroker.jobsQueue(subsystem)] {
-                queues[queue] = load.busy < load.slots && load.waiting == 0
-            }
+            queues[FleetBroker.jobsQueue(subsystem)] = load.busy < load.slots && load.waiting == 0
         }
         return queues
     }

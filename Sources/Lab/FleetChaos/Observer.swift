@@ -16,8 +16,7 @@ struct Observer: Sendable {
 
     static let subsystems =
         [ChaosSubsystem.name, Workload.groupedType.subsystem, ProbeJobs.subsystem] + ChaosSession.subsystems
-    static let jobQueues =
-        subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] } + [FleetBroker.orderedQueue]
+    static let jobQueues = subsystems.map(FleetBroker.jobsQueue) + [FleetBroker.orderedQueue]
     static let poolSize = 4
     static let applicationName = "chaos observer"
     static let resultsQueue = "chaos.results"

@@ -57,10 +57,10 @@ struct Producers: Sendable {
     private static let enqueue = PostgresStatement(
         name: "chaos-enqueue",
         sql: """
-            select case when $6 = '[]'
-                then gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond', urgent => $5,
-                    group_name => nullif($7::text, ''), group_failure => case when $7 <> '' then 'skip' end, max_attempts => $8)
-                else gaia.enqueue_after($6::text::jsonb, $1, $2::text::jsonb, $3, $4 * interval '1 millisecond', urgent => $5) end
+            select case when $5 = '[]'
+                then gaia.enqueue($1, $2::text::jsonb, $3, delay => $4::bigint * interval '1 millisecond',
+                    group_name => nullif($6::text, ''), group_failure => case when $6 <> '' then 'skip' end, max_attempts => $7)
+                else gaia.enqueue_after($5::text::jsonb, $1, $2::text::jsonb, $3, $4 * interval '1 millisecond') end
             """)
 
     private static let cancel = PostgresStatement(name: "chaos-cancel", sql: "select gaia.cancel($1, $2, 'chaos')")
@@ -163,7 +163,7 @@ struct Producers: Sendable {
         let after = try item.after.map { Upstream(try workload[$0.index].job().identity, always: $0.always) }
         let parameters: [PostgresValue] = [
             .text(job.type.description), .text(String(decoding: job.payload, as: UTF8.self)), .text(job.key),
-            .int64(item.route == .sqlLater ? Int64(200 + item.index % 1_800) : 0), .bool(job.isUrgent),
+            .int64(item.route == .sqlLater ? Int64(200 + item.index % 1_800) : 0),
             .text(after.document), .text(item.groupName ?? ""),
             .int32(Int32(job.attemptsMax ?? 0)),
         ]

@@ -58,7 +58,6 @@ struct Workload: Sendable {
         var givesUp: Bool
         /// Whether the transaction that enqueues it is rolled back.
         var isRolledBack: Bool
-        var isUrgent: Bool
         /// How long its handler takes.
         let milliseconds: Int
         /// The number of attempts that fail first.
@@ -96,7 +95,6 @@ struct Workload: Sendable {
                 job.payload = Array(
                     String(decoding: job.payload, as: UTF8.self).replacing(#""first""#, with: #""\u0066irst""#).utf8)
             }
-            job.isUrgent = isUrgent
             // A job that is taken for poison must not hold up the others for ever.
             job.group = groupName.map { JobGroup($0, onFailure: .skip) }
             // A task has three attempts by default. Two can fail on purpose, and a fault can let a claim time out.
@@ -218,7 +216,7 @@ struct Workload: Sendable {
                 index: index, kind: kind, route: route,
                 repeats: !isPlain && chance(10) ? Int.random(in: 1...3, using: &random) : 0,
                 hasConflict: !isPlain && chance(3), givesUp: chance(10),
-                isRolledBack: route == .sql && chance(10), isUrgent: chance(5),
+                isRolledBack: route == .sql && chance(10),
                 milliseconds: chance(2)
                     ? Int.random(in: 1_000...4_000, using: &random) : Int.random(in: 0...120, using: &random),
                 failures: chance(6) ? Int.random(in: 1...2, using: &random) : 0,
@@ -238,7 +236,7 @@ struct Workload: Sendable {
             (item.group, item.kind) = (group, group.isMultiple(of: 2) ? .effect : .pulled)
             item.route = group % 4 < 2 ? .broker : .sql
             item.isRolledBack = item.isRolledBack && item.route == .sql
-            (item.hasConflict, item.givesUp, item.isUrgent) = (false, false, false)
+            (item.hasConflict, item.givesUp) = (false, false)
             items[item.index - 1] = item
         }
     }
@@ -266,7 +264,7 @@ struct Workload: Sendable {
         for index in first...first + 3 {
             var child = Item(
                 index: index, kind: .effect, route: .handler, repeats: 0, hasConflict: false, givesUp: false,
-                isRolledBack: false, isUrgent: false, milliseconds: 0, failures: 0, lock: "", parent: parent.index)
+                isRolledBack: false, milliseconds: 0, failures: 0, lock: "", parent: parent.index)
             if index == first + 3 {
                 child.after = ([parent.index] + Array(first..<index)).map { Link(index: $0, always: false) }
             }

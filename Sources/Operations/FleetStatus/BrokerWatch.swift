@@ -71,7 +71,7 @@ package final class BrokerWatch: Sendable {
 
     private func readQueues(_ session: AMQPSession) async throws -> BrokerSnapshot {
         let names =
-            state.withLock { $0.subsystems }.flatMap { [FleetBroker.urgentQueue($0), FleetBroker.jobsQueue($0)] }
+            state.withLock { $0.subsystems }.map(FleetBroker.jobsQueue)
             + [FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue]
         let (stats, fault): (ManagementStats?, WatchFault?) =
             switch lastStats.withLock({ $0 }) {

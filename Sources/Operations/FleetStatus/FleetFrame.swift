@@ -6,7 +6,7 @@ import FleetStore
 package struct FleetFrame: Sendable {
     package struct SubsystemRow: Sendable {
         package let name: String
-        /// Ready messages in both of its queues; nil if the broker has neither.
+        /// Ready messages in its queue; nil if the broker does not have it.
         package let ready: Int?
         package let consumers: Int?
         /// Unacknowledged deliveries, from the broker or else from the workers' last reports.
@@ -63,20 +63,16 @@ package struct FleetFrame: Sendable {
 
         let names = Set(snapshot.known).union(ledger?.subsystems ?? []).union(present.flatMap(\.subsystems)).sorted()
         subsystems = names.map { name in
-            let own = queues.filter { $0.subsystem == name }
-            func sum(_ values: [Int?]) -> Int? {
-                let known = values.compactMap { $0 }
-                return known.isEmpty ? nil : known.reduce(0, +)
-            }
+            let queue = queues.first { $0.subsystem == name }
             let loads = present.flatMap(\.load).filter { $0.name == name }
             let reported = ledger == nil ? nil : loads.reduce(0) { $0 + $1.busy + $1.waiting }
             let backlog = ledger?.backlog(of: name)
             let remote = backlog?.subsystem.isRemote == true ? backlog : nil
             // What workers report includes the jobs that they have picked.
-            let unsettled = sum(own.map(\.unacknowledged)).map { $0 + (backlog?.running ?? 0) }
+            let unsettled = queue?.unacknowledged.map { $0 + (backlog?.running ?? 0) }
             return SubsystemRow(
-                name: name, ready: sum(own.map(\.ready) + [backlog?.waiting]),
-                consumers: remote?.workers ?? sum(own.map(\.consumers)),
+                name: name, ready: queue?.ready.map { $0 + (backlog?.waiting ?? 0) } ?? backlog?.waiting,
+                consumers: remote?.workers ?? queue?.consumers,
                 unacknowledged: remote?.running ?? unsettled ?? reported, backlog: backlog,
                 rates: rates[name],
                 isPaused: pauses.isPaused(subsystem: name))

@@ -41,7 +41,7 @@ package struct LedgerSnapshot: Sendable {
     package var paused: Pauses { Pauses(pauses.map(\.scope)) }
 
     package func backlog(of subsystem: String) -> BacklogRecord? { backlogs.first { $0.subsystem.name == subsystem } }
-    /// Whether remote workers serve a subsystem, so that `gaia web` consumes its queues.
+    /// Whether remote workers serve a subsystem, so that `gaia web` consumes its queue.
     package func isRemote(_ subsystem: String) -> Bool { backlog(of: subsystem)?.subsystem.isRemote == true }
 
     /// The ``StatusReport/details`` of this type.

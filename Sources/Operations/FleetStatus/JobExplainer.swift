@@ -197,7 +197,7 @@ package struct JobExplainer: Sendable {
                 "due", "It is due. The leader adds it to the backlog now, unless an open transaction has locked it."
             )
         }
-        let queue = try await queue(record.identity.subsystem, isUrgent: job.isUrgent)
+        let queue = try await queue(record.identity.subsystem)
         if job.scheduledReason != nil, queue.cause == "queued" {
             return (
                 "due",
@@ -359,10 +359,6 @@ package struct JobExplainer: Sendable {
         return (events + steps).sorted { $0.at < $1.at }
     }
 
-    package static func queueName(_ subsystem: String, _ isUrgent: Bool) -> String {
-        isUrgent ? FleetBroker.urgentQueue(subsystem) : FleetBroker.jobsQueue(subsystem)
-    }
-
     /// Why no Swift worker takes the jobs of a subsystem, and what to do.
     func unserved(_ subsystem: String) async throws -> String {
         let workers = try await store.workers().filter { $0.state != "gone" }
@@ -374,8 +370,8 @@ package struct JobExplainer: Sendable {
     }
 
     /// The state of a queue. A queue cannot be searched, so this does not say that a job is in it.
-    package func queue(_ subsystem: String, isUrgent: Bool) async throws -> Verdict {
-        let name = Self.queueName(subsystem, isUrgent)
+    package func queue(_ subsystem: String) async throws -> Verdict {
+        let name = FleetBroker.jobsQueue(subsystem)
         let takers = try await parts.takers(store)[subsystem]
         guard let status = try await queueStatus(name) else {
             return ("broker-silent", "The broker has not answered about \(name).")

@@ -18,8 +18,6 @@ struct JobOptions: ParsableArguments {
     var attempts: Int?
     @Option(name: .long, help: "The time between attempts, as in 'exponential 1s 10m' or 'fixed 5s'.")
     var backoff: String?
-    @Flag(name: .long, help: "Run the job before all jobs that are not urgent.")
-    var urgent = false
     @Option(
         name: .long, parsing: .unconditional, help: "From -100 to 100; higher ones start first. Needs the mode fair.")
     var priority: Int?
@@ -41,7 +39,7 @@ struct JobOptions: ParsableArguments {
     var subject: String?
 
     var isEmpty: Bool {
-        !urgent && attempts == nil && priority == nil
+        attempts == nil && priority == nil
             && [deadline, expiresIn, debounce, debounceMax].allSatisfy { $0 == nil }
             && [group, groupFailure, backoff, replyTo, correlationId, subject, expiresAt].allSatisfy { $0 == nil }
     }
@@ -58,7 +56,7 @@ struct JobOptions: ParsableArguments {
         for (option, text) in [("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject)] {
             if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw ProcessFailure(.usage, "\(option) \(flaw)") }
         }
-        (job.deadline, job.attemptsMax, job.isUrgent) = (deadline, attempts, urgent)
+        (job.deadline, job.attemptsMax) = (deadline, attempts)
         (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
         do {
             job.expiry = try JobExpiry(at: expiresAt, after: expiresIn)

@@ -37,9 +37,7 @@ package struct JobView {
         }
         add("run", members["run"]?.plain)
         add("backoff", members["backoff"]?.plain)
-        let priority =
-            (self["urgent"] == "true" ? ["urgent"] : []) + (Int(self["priority"]) ?? 0 == 0 ? [] : [self["priority"]])
-        if !priority.isEmpty { add("priority", priority.joined(separator: ", ")) }
+        if Int(self["priority"]) ?? 0 != 0 { add("priority", self["priority"]) }
         add("group", members["group"].map { "\($0.plain) (on failure: \(self["group_failure"]))" })
         if let quiet = Int(self["debounce_ms"]), let longest = Int(self["debounce_max_ms"]) {
             add("debounce", "\(Backoff.text(.milliseconds(quiet))), at most \(Backoff.text(.milliseconds(longest)))")

@@ -10,7 +10,7 @@ struct PauseCommand: AsyncParsableCommand {
         commandName: "pause", abstract: "Pause a type, a subsystem or the whole fleet, or list what is paused.",
         discussion: """
             Running jobs finish. No new ones start until gaia resume, even if workers restart. Jobs of a paused subsystem wait \
-            in its queues, jobs of a paused type in the ledger. Retries and scheduled jobs wait too.
+            in its queue, jobs of a paused type in the ledger. Retries and scheduled jobs wait too.
             """)
 
     @OptionGroup var settings: SettingsOptions

@@ -73,8 +73,8 @@ extension JobCommand {
             let comparison = QueueComparison(store: store, publisher: publisher, amqp: amqp)
             let progress = Progress.shared
             defer { progress.clear() }
-            func scan() async throws -> [JobQueue: QueueFindings] {
-                var (findings, page): ([JobQueue: QueueFindings], Int64) = ([:], 0)
+            func scan() async throws -> [String: QueueFindings] {
+                var (findings, page): ([String: QueueFindings], Int64) = ([:], 0)
                 while let (next, pages) = try await comparison.scan(from: page, wait: .zero, into: &findings) {
                     page = next
                     progress.show("reading the ledger \(Progress.bar(Int(next), of: Int(pages)))")
@@ -96,28 +96,29 @@ extension JobCommand {
             var open = Set(marks.filter { $1 == .pending }.keys)
             let end = ContinuousClock.now + limit
             while !open.isEmpty, .now < end {
-                progress.show("checking \(open.map(\.name).sorted().joined(separator: ", "))")
+                progress.show("checking \(open.map(FleetBroker.jobsQueue).sorted().joined(separator: ", "))")
                 try await Task.sleep(for: .milliseconds(200))
                 try await store.confirmMarkers()
                 open.subtract(
-                    try await store.queueRecords().filter { $0.checkedUntil ?? .distantPast >= began }.map(\.queue))
+                    try await store.queueRecords().filter { $0.checkedUntil ?? .distantPast >= began }.map(\.subsystem))
             }
             if !marks.isEmpty { _ = try await scan() }
             let after = try await store.queueRecords()
 
             progress.clear()
             if findings.isEmpty { Terminal.print("no job in the ledger waits for a message") }
-            for queue in findings.keys.sorted(by: { $0.name < $1.name }) {
-                let counts = [before, after].map { $0.first { $0.queue == queue }?.lostJobs ?? 0 }
+            for subsystem in findings.keys.sorted() {
+                let queue = FleetBroker.jobsQueue(subsystem)
+                let counts = [before, after].map { $0.first { $0.subsystem == subsystem }?.lostJobs ?? 0 }
                 let lost = max(0, counts[1] - counts[0])
                 let found =
                     lost == 0 ? "no message is lost" : "\(Terminal.grouped(lost)) without a message, published again"
-                guard let obstacle = obstacle(marks[queue], isOpen: open.contains(queue)) else {
-                    Terminal.print("\(queue.name): \(found)")
+                guard let obstacle = obstacle(marks[subsystem], isOpen: open.contains(subsystem)) else {
+                    Terminal.print("\(queue): \(found)")
                     continue
                 }
                 Terminal.print(
-                    "\(queue.name): \(lost == 0 ? "" : "\(found); the rest is ")not checked, because \(obstacle)")
+                    "\(queue): \(lost == 0 ? "" : "\(found); the rest is ")not checked, because \(obstacle)")
             }
             return marks.allSatisfy { obstacle($1, isOpen: open.contains($0)) == nil }
         }

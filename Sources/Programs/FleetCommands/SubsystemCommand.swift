@@ -255,7 +255,7 @@ struct SubsystemCommand: AsyncParsableCommand {
             case .job(let key): throw refused("it has a waiting job; cancel it: gaia job cancel \(name)/\(key)")
             case nil: break
             }
-            let queues = [FleetBroker.jobsQueue(name), FleetBroker.urgentQueue(name), FleetBroker.parkedQueue(name)]
+            let queues = [FleetBroker.jobsQueue(name), FleetBroker.parkedQueue(name)]
             try await AMQPSession.withConnection(amqp) { session in
                 for queue in queues {
                     guard let jobs = try await session.queueStatus(queue)?.messages else { continue }

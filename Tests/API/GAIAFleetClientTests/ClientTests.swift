@@ -100,10 +100,10 @@ struct ClientTests {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             try await client(fleet.place.amqp).withConnection { client in
                 let cron = CronRequest(expression: try CronExpression("@yearly"), overlap: .wait)
-                let options = JobOptions(deadline: .seconds(90), isUrgent: true)
+                let options = JobOptions(deadline: .seconds(90), attemptsMax: 3)
                 for _ in 0..<2 { try await client.schedule(work("a"), name: "bell", cron: cron, options: options) }
                 let stored = try #require(try await fleet.store.schedule(named: "bell"))
-                #expect(stored.overlap == "wait" && stored.deadline == .seconds(90) && stored.isUrgent)
+                #expect(stored.overlap == "wait" && stored.deadline == .seconds(90) && stored.attemptsMax == 3)
                 #expect(stored.replyTo == nil)
                 let error = try await thrown {
                     try await client.schedule(

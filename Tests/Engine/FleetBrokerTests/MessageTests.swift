@@ -57,7 +57,6 @@ struct JobMessageTests {
             (plain, [JobHeader.priority: .int(101)], "from -100 to 100"),
             (plain, [JobHeader.priority: .string("high")], "a whole number"),
             (plain, [JobHeader.group: group], "routing key ordered.api.request.v1"),
-            ("urgent.api.request.v1", [JobHeader.group: group], "routing key ordered.api.request.v1"),
             (plain, [JobHeader.debounce: .int(5)], "needs a group"),
             (plain, [JobHeader.groupFailure: .string("skip")], "needs a group"),
             (ordered, [:], "x-gaia-group is missing"),
@@ -451,8 +450,8 @@ struct TopologyTests {
         #expect(
             topology.queues.map(\.name).sorted()
                 == [
-                    "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.api.high", "gaia.jobs.gaia",
-                    "gaia.jobs.gaia.high", "gaia.ordered", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
+                    "gaia.dead", "gaia.enqueue", "gaia.jobs.api", "gaia.jobs.gaia",
+                    "gaia.ordered", "gaia.parked.api", "gaia.parked.gaia", "gaia.unroutable",
                 ])
         #expect(topology.exchanges.allSatisfy { $0.durable && !$0.autoDelete })
         #expect(topology.queues.allSatisfy { $0.durable && !$0.autoDelete && !$0.exclusive })
@@ -466,11 +465,8 @@ struct TopologyTests {
                 AMQPBinding(queue: "gaia.unroutable", exchange: "gaia.unroutable", routingKey: "")))
         #expect(
             topology.bindings.contains(
-                AMQPBinding(queue: "gaia.jobs.api.high", exchange: "gaia.jobs", routingKey: "urgent.api.#")))
-        #expect(
-            topology.bindings.contains(
                 AMQPBinding(queue: "gaia.ordered", exchange: "gaia.jobs", routingKey: "ordered.#")))
-        #expect(topology.bindings.count == 12)
+        #expect(topology.bindings.count == 8)
     }
 
     @Test("Unroutable jobs are kept, and dead letters arrive with any routing key")

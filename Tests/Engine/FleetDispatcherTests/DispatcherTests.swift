@@ -283,29 +283,27 @@ struct DispatcherTests {
     }
 
     /// Enqueues jobs by SQL with the keys k-1, k-2, …
-    private func enqueue(_ jobs: Int, isUrgent: Bool = false, in fleet: TestFleet) async throws {
+    private func enqueue(_ jobs: Int, in fleet: TestFleet) async throws {
         try await fleet.place.withPool { pool in
             _ = try await pool.execute(
                 PostgresStatement(
                     name: "enqueue",
                     sql: """
-                        select gaia.enqueue('test.work.v1', '{"text": "a"}', 'k-' || n, urgent => \(isUrgent))
+                        select gaia.enqueue('test.work.v1', '{"text": "a"}', 'k-' || n)
                         from generate_series(1, \(jobs)) n
                         """))
         }
     }
 
-    @Test(
-        "If a queue is deleted while no worker runs, jobs in the ledger are not lost",
-        arguments: [false, true])
-    func deletedUnseen(isUrgent: Bool) async throws {
+    @Test("If a queue is deleted while no worker runs, jobs in the ledger are not lost")
+    func deletedUnseen() async throws {
         let recorder = Recorder()
         let jobs = 50
         try await TestFleet.use(workers: 0, definitions: [Work.definition(recorder)]) {
             (fleet: TestFleet) async throws -> Void in
             _ = try await fleet.addDispatcher()
-            try await enqueue(jobs, isUrgent: isUrgent, in: fleet)
-            let queue = isUrgent ? "gaia.jobs.test.high" : "gaia.jobs.test"
+            try await enqueue(jobs, in: fleet)
+            let queue = "gaia.jobs.test"
             try await eventually("all to be in the queue") { try await fleet.place.ready(in: queue) ?? 0 >= jobs }
             try await fleet.place.withBroker { try await $0.deleteQueue(queue) }
             _ = try await fleet.addWorker([Work.definition(recorder)])

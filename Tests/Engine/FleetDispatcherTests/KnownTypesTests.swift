@@ -144,13 +144,11 @@ struct KnownTypesTests {
             #expect(try JSONValue(Array(schema.utf8))["required"] == .array([.string("name")]))
 
             // As if the broker had lost its disk.
-            for queue in [FleetBroker.jobsQueue("hello"), FleetBroker.urgentQueue("hello")] {
-                try await fleet.place.withBroker { try await $0.deleteQueue(queue) }
-            }
+            try await fleet.place.withBroker { try await $0.deleteQueue(FleetBroker.jobsQueue("hello")) }
             #expect(try await gaia(fleet, "topology", "apply").status == 0)
             #expect(try await fleet.place.ready(in: FleetBroker.jobsQueue("hello")) == 0)
             let (_, definitions) = try await gaia(fleet, "topology", "definitions")
-            #expect(definitions.contains("gaia.jobs.hello.high"))
+            #expect(definitions.contains("gaia.jobs.hello"))
 
             #expect(try await gaia(fleet, "subsystem", "remove", "hello").status == 0)
             #expect(try await fleet.place.ready(in: FleetBroker.jobsQueue("hello")) == nil)

@@ -225,8 +225,8 @@ struct CronRequestTests {
     func options() throws {
         let document = try read(
             #"{"every":"@daily","overlap":"wait"}"#,
-            #","deadline_ms":5,"correlation_id":"c","backoff":"fixed 5s","urgent":true"#)
-        #expect(document.cron?.overlap == .wait && document.job.isUrgent)
+            #","deadline_ms":5,"correlation_id":"c","backoff":"fixed 5s","priority":5"#)
+        #expect(document.cron?.overlap == .wait && document.job.priority == 5)
         #expect(try JobDocument(Array(document.line.utf8)) == document)
     }
 

@@ -330,7 +330,7 @@ struct DependencyTests {
     @Test(
         "SQL refuses a malformed list",
         arguments: [
-            "null", #""test/a""#, "[1]", "[null]", #"["a"]"#, #"["test/"]"#, #"["Test/a"]"#, #"["urgent/a"]"#, "[{}]",
+            "null", #""test/a""#, "[1]", "[null]", #"["a"]"#, #"["test/"]"#, #"["Test/a"]"#, #"["ordered/a"]"#, "[{}]",
             #"[["test/a"]]"#, #"[{"job": "test/a", "always": 1}]"#, #"[{"job": "test/a", "allways": true}]"#,
             #"[{"job": "test/a", "on_failure": 1}]"#, #"[{"job": "test/a", "on_failure": true, "always": true}]"#,
             #"[{"job": "test/a", "on_failure": true}, "test/a"]"#,

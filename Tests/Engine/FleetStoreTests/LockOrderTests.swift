@@ -169,7 +169,7 @@ struct LockOrderTests {
                     })
             case 1: _ = try await store.releaseHeld(term: term, atMost: 100)
             case 2:
-                var findings: [JobQueue: QueueFindings] = [:]
+                var findings: [String: QueueFindings] = [:]
                 _ = try await store.compare(pages: 0..<10_000, wait: .zero, into: &findings)
                 _ = try await store.republish(Ledger.identity(names[0]))
                 try await store.noteMessages(of: names.map(Ledger.identity), for: .seconds(1))

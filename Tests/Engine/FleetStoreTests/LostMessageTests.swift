@@ -8,17 +8,15 @@ import Testing
 /// The ledger's part of `QueueComparison`.
 @Suite("Jobs without a message", .timeLimit(.minutes(30)))
 struct LostMessageTests {
-    private static let queue = JobQueue(subsystem: Ledger.subsystem, isUrgent: false)
-
     /// - Returns: the keys that are due after a pass over the ledger.
     private func scan(_ ledger: Ledger) async throws -> [String] {
-        var findings: [JobQueue: QueueFindings] = [:]
+        var findings: [String: QueueFindings] = [:]
         _ = try await ledger.store.compare(pages: 0..<1_000, wait: .zero, into: &findings)
         return try await ledger.lines("select key from gaia.scheduled_job where due_at <= now() order by key")
     }
 
-    private func marker(_ ledger: Ledger, _ queue: JobQueue = queue) async throws -> QueueMarker {
-        try #require(try await ledger.store.marker(for: queue, patience: .zero)).marker
+    private func marker(_ ledger: Ledger) async throws -> QueueMarker {
+        try #require(try await ledger.store.marker(for: Ledger.subsystem, patience: .zero)).marker
     }
 
     /// Enqueues jobs, and does what the leader does when the broker has confirmed them.
@@ -95,11 +93,11 @@ struct LostMessageTests {
             let store = ledger.store
             try await publish(["k"], in: ledger)
             let real = try await marker(ledger)
-            try await store.passed(QueueMarker(queue: Self.queue, time: real.time, secret: "guessed"))
-            try await store.passed(QueueMarker(queue: Self.queue, time: real.time * 2, secret: real.secret))
+            try await store.passed(QueueMarker(subsystem: Ledger.subsystem, time: real.time, secret: "guessed"))
+            try await store.passed(QueueMarker(subsystem: Ledger.subsystem, time: real.time * 2, secret: real.secret))
             try await ledger.pool.script("update gaia.queue set marked_at = now() + interval '1 hour'")
             #expect(try await store.confirmMarkers() == 0)
-            #expect(try await store.marker(for: Self.queue, patience: .zero)?.isDue == nil)
+            #expect(try await store.marker(for: Ledger.subsystem, patience: .zero)?.isDue == nil)
             _ = try await marker(ledger)
             try await store.passed(real)
             #expect(try await store.confirmMarkers() == 0)

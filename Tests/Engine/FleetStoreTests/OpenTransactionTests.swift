@@ -25,7 +25,7 @@ struct OpenTransactionTests {
                 when key ~ '^unsafe' then 'indeterminate' when key = 'bad' then 'cancelled' else 'succeeded' end,
             finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
         where key !~ '^(due|held|released)';
-        insert into gaia.queue (subsystem, urgent, checked_until) values ('test', false, now());
+        insert into gaia.queue (subsystem, checked_until) values ('test', now());
         insert into gaia.bulk_action (id, verb, actor) values ('all', 'replay', 'ada');
         select gaia.bulk_count('all', '', null, array_agg(subsystem), array_agg(key)) from gaia.discarded_job;
         update gaia.bulk_action set state = 'running';
@@ -132,7 +132,7 @@ struct OpenTransactionTests {
     /// Some rounds of all duties, with one job in each batch.
     private static func lead(_ store: FleetStore, ending worker: WorkerEpoch) async throws {
         let term = try await store.beginTerm(name: "d")
-        var findings: [JobQueue: QueueFindings] = [:]
+        var findings: [String: QueueFindings] = [:]
         for _ in 0..<20 {
             try await store.checkTimeline()
             _ = try await store.endEpoch(of: worker, term: term)

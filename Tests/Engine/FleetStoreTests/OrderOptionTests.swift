@@ -101,7 +101,6 @@ struct OrderOptionTests {
                 ("group_name => ''", #""group":"""#, "1 to 200 bytes"),
                 ("group_name => '\(huge)'", #""group":"\#(huge)""#, "1 to 200 bytes"),
                 (#"group_name => E'a\nb'"#, #""group":"a\nb""#, "printable"),
-                ("group_name => 'g', urgent => true", #""group":"g","urgent":true"#, "cannot be urgent"),
                 ("group_failure => 'block'", #""group_failure":"block""#, "needs a group"),
                 ("group_name => 'g', group_failure => 'no'", #""group":"g","group_failure":"no""#, "'block' or 'skip'"),
                 ("debounce => '1 s'", #""debounce_ms":1000"#, "needs a group"),

@@ -201,7 +201,7 @@ struct SQLEnqueueTests {
     @Test(
         "An invalid job fails in the caller's transaction with the reason",
         arguments: [
-            ("'Bad', '{}', 'k'", "22023"), ("'urgent.do.v1', '{}', 'k'", "22023"), ("'test.do', '{}', 'k'", "22023"),
+            ("'Bad', '{}', 'k'", "22023"), ("'ordered.do.v1', '{}', 'k'", "22023"), ("'test.do', '{}', 'k'", "22023"),
             ("'test.do.v1', '[]', 'k'", "22023"), ("'test.do.v1', '{}', ''", "22023"),
             ("'test.do.v1', '{}', repeat('k', 201)", "22023"), ("'test.do.v1', '{}', E'a\\nb'", "22023"),
             ("'test.do.v1', '{}', 'k', max_attempts => 1001", "22023"),
@@ -238,18 +238,18 @@ struct SQLEnqueueTests {
         }
     }
 
-    @Test("A delay, a deadline and urgency apply to a job from SQL")
+    @Test("A delay, a deadline and other options apply to a job from SQL")
     func options() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             _ = try await enqueue(
                 ledger,
                 """
                 'test.do.v1', '{}', 'k', delay => interval '1 hour', reply_to => 'r', correlation_id => 'c',
-                subject => 's', max_attempts => 3, deadline => interval '1 minute', backoff => 'fixed 1s', urgent => true
+                subject => 's', max_attempts => 3, deadline => interval '1 minute', backoff => 'fixed 1s'
                 """)
             #expect(try await ledger.store.due(atMost: 10).isEmpty)
             let record = try await ledger.record("k")
-            #expect((record.state, record.attemptsMax, record.isUrgent) == ("scheduled", 3, true))
+            #expect((record.state, record.attemptsMax) == ("scheduled", 3))
             #expect((record.replyTo, record.correlationID, record.subject) == ("r", "c", "s"))
             #expect(try await ledger.lines("select deadline::text from gaia.job") == ["00:01:00"])
             #expect(record.deadlineAt == nil && record.backoff == "fixed 1s" && record.producer == "sql")

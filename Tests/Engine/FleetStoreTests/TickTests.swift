@@ -104,7 +104,7 @@ struct SchedulePutTests {
             var schedule = try Bench.schedule(payload: #"{"n":2}"#, catchUp: .all)
             let changes: [(inout Job) -> Void] = [
                 { _ in }, { $0.deadline = .seconds(90) }, { $0.attemptsMax = 3 }, { $0.backoff = .fixed(.seconds(5)) },
-                { $0.isUrgent = true }, { $0.replyTo = "r" }, { $0.correlationID = "c" }, { $0.subject = "s" },
+                { $0.replyTo = "r" }, { $0.correlationID = "c" }, { $0.subject = "s" },
             ]
             for change in changes {
                 change(&schedule.job)
@@ -116,10 +116,10 @@ struct SchedulePutTests {
             try await bench.lead()
             let jobs = try await bench.texts(
                 """
-                select concat_ws(' ', payload, deadline, attempts_max, backoff, urgent, reply_to, correlation_id, subject)
+                select concat_ws(' ', payload, deadline, attempts_max, backoff, reply_to, correlation_id, subject)
                 from gaia.job
                 """)
-            #expect(jobs == Array(repeating: #"{"n":2} 00:01:30 3 fixed 5s t r c s"#, count: 2))
+            #expect(jobs == Array(repeating: #"{"n":2} 00:01:30 3 fixed 5s r c s"#, count: 2))
         }
     }
 

@@ -85,7 +85,7 @@ struct TimelineTests {
             try await ledger.pool.script(Self.move)
             try await store.checkTimeline()
             try await ledger.own("later", by: worker)
-            var findings: [JobQueue: QueueFindings] = [:]
+            var findings: [String: QueueFindings] = [:]
             _ = try await store.compare(pages: 0..<100, wait: .zero, into: &findings)
             let claims = try await store.recheckedClaims(of: worker)
             #expect(claims.map(\.identity.key).sorted() == ["k", "once"])

@@ -136,40 +136,6 @@ struct OrderTests {
         never.open()
     }
 
-    @Test("An urgent job starts before a backlog of normal jobs, and normal jobs still run")
-    func urgent() async throws {
-        let recorder = Recorder()
-        let go = Gate()
-        let work = Work.definition(recorder) { work, context in
-            if context.key == "opener" { try await go.pass() }
-            return work.text
-        }
-        try await TestFleet.use(definitions: [work], configure: { $0.slotsDefault = 1 }) { fleet in
-            try await fleet.enqueue(Work("a"), key: "opener")
-            try await recorder.awaitRun(of: "opener")
-            try await fleet.enqueue((1...1_000).map { try Job(Work("a"), key: "normal-\($0)") })
-            try await fleet.enqueue(
-                (1...20).map {
-                    var job = try Job(Work("a"), key: "urgent-\($0)")
-                    job.isUrgent = true
-                    return job
-                })
-            try await eventually("the urgent jobs to be with the worker") {
-                try await fleet.store.askForReports()
-                // It also prefetches 50 normal jobs.
-                let waiting = try await fleet.store.workers().first?.load.first?.waiting ?? 0
-                return waiting >= 70
-            }
-            go.open()
-            let runs = try await recorder.wait(for: "the urgent jobs") { runs in
-                runs.count { $0.context.key.hasPrefix("urgent") } == 20
-            }
-            let before = runs.prefix { $0.context.key != "urgent-20" }.filter { $0.context.key.hasPrefix("normal") }
-                .count
-            #expect((1...6).contains(before), "one slot in eight goes to a normal job: \(before)")
-        }
-    }
-
     @Test("A job enqueued by SQL runs after the commit, or after its delay, and has a result")
     func bySQL() async throws {
         let recorder = Recorder()
@@ -179,13 +145,12 @@ struct OrderTests {
                     """
                     select gaia.enqueue('test.work.v1', '{"text": "b"}', 'k', reply_to => 'reply');
                     select gaia.enqueue('test.work.v1', '{"text": "c"}', 'later', delay => interval '300 ms',
-                        reply_to => 'reply', urgent => true);
+                        reply_to => 'reply');
                     """)
             }
             #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
             #expect(try await fleet.mailbox.reply("later").outcome == "succeeded")
             #expect(Set(recorder.runs.map(\.work.text)) == ["b", "c"])
-            #expect(try await fleet.job("later")?.isUrgent == true)
             // Compare the database's times, not the order of the results, because the machine can be slow at any time.
             let delayed = PostgresStatement(
                 name: "delayed",

@@ -70,7 +70,7 @@ struct ParkingTests {
         }
     }
 
-    @Test("A job waits for a worker that starts later, comes back at most once a second, and stays urgent")
+    @Test("A job waits for a worker that starts later, comes back at most once a second, and keeps its options")
     func waiting() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker(old)
@@ -79,7 +79,7 @@ struct ParkingTests {
             try await fleet.enqueue([
                 Job(
                     type: Added.type, key: "k", payload: Array("{}".utf8), replyTo: fleet.mailbox.replyQueue,
-                    attemptsMax: 1, isUrgent: true)
+                    attemptsMax: 1)
             ])
             try await eventually("it to be parked three times") { worker.counters.values.parked >= 3 }
             #expect(ContinuousClock.now - began > .milliseconds(1_900))
@@ -90,7 +90,7 @@ struct ParkingTests {
             }
             try await worker.stop()
 
-            let queue = FleetBroker.urgentQueue("test")
+            let queue = FleetBroker.jobsQueue("test")
             let back = try await fleet.place.take(1, from: queue)[0]
             #expect(back.properties.expiration == nil, "it would expire in its own queue")
             try await fleet.addWorker([Added.definition])
@@ -100,7 +100,7 @@ struct ParkingTests {
             ])
             #expect(try await fleet.mailbox.reply("k").outcome == "succeeded")
             let record = try #require(try await fleet.job("k"))
-            #expect(record.isUrgent && record.attemptsMax == 1)
+            #expect(record.attemptsMax == 1)
         }
     }
 

@@ -47,14 +47,14 @@ struct HTTPAPITests {
             throw JobFailure(.permanent, code: "no", message: "it \"failed\"\n")
         }
         try await HTTPFleet.use(definitions: [failing]) { fleet in
-            _ = try await fleet.post(workJSON("k", "ü", #", "subject": "Ada", "max_attempts": 3, "urgent": true"#))
+            _ = try await fleet.post(workJSON("k", "ü", #", "subject": "Ada", "max_attempts": 3"#))
             #expect(try await fleet.fleet.mailbox.result(of: "k").outcome == "discarded")
             let shown = try await fleet.get("/v1/jobs/test/k")
             let printed = try await Program.run(
                 try Program.gaia, ["job", "show", "k", "--json"], environment: fleet.fleet.place.environment)
             #expect(try JSONValue(Array(printed.output.utf8)).array == [shown.json])
             #expect(shown.json["errors"]?[0]?["message"] == .string("it \"failed\"\n"))
-            #expect(shown.json["subject"] == .string("Ada") && shown.json["urgent"] == .bool(true))
+            #expect(shown.json["subject"] == .string("Ada"))
         }
     }
 

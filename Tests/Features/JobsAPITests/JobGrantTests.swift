@@ -104,7 +104,7 @@ struct JobGrantTests {
             let list = try await eve("GET", "/v1/jobs")
             #expect(list.text.contains(#""subject":"eve""#) && !list.text.contains(#""subject":"ada""#), "\(list)")
             #expect(try await eve("GET", "/v1/jobs?subject=ada").text.contains(#""total":0"#))
-            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "urgent": true"#, #", "priority": 1"#] {
+            for more in [#", "subject": "ada""#, #", "reply_to": "mine""#, #", "priority": 1"#] {
                 #expect(try await eve.post(workJSON("x", "a", more)).isProblem(403), "\(more)")
             }
             #expect(try await eve.post(workJSON("spy", "a", #", "after": ["test/for-ada"]"#)).status == 202)

@@ -37,9 +37,9 @@ struct PullRecoveryTests {
                 """
                 delete from gaia.backlog where key = 'without-row';
                 update gaia.job set message_seen_at = now() - interval '1 hour';
-                insert into gaia.queue (subsystem, urgent, checked_until) values ('session', false, now());
+                insert into gaia.queue (subsystem, checked_until) values ('session', now());
                 """)
-            var findings: [JobQueue: QueueFindings] = [:]
+            var findings: [String: QueueFindings] = [:]
             _ = try await pull.store.compare(pages: 0..<1_000, wait: .zero, into: &findings)
             let due: [String] = try await pull.value(
                 "select array(select key from gaia.scheduled_job where due_at <= now())")

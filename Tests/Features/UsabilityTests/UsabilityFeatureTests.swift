@@ -35,7 +35,7 @@ struct UsabilityFeatureTests {
                 try await application.script("begin; select usability.answer_alert(1, 'helped', 'kim')")
                 // A statement that waits ends with an error, when its time for locks is over.
                 let term = try await store.beginTerm(name: "d")
-                var findings: [JobQueue: QueueFindings] = [:]
+                var findings: [String: QueueFindings] = [:]
                 try await store.checkTimeline()
                 _ = try await store.endEpoch(of: worker, term: term)
                 _ = try await store.releaseOrphans(term: term)

@@ -77,9 +77,7 @@ struct HealthyDeployment: Sendable {
 
     /// Waits for the management plugin, which lists consumers with a delay of some seconds.
     private func awaitConsumers() async throws {
-        let wanted = [
-            FleetBroker.enqueueQueue, FleetBroker.jobsQueue(Self.served), FleetBroker.urgentQueue(Self.served),
-        ]
+        let wanted = [FleetBroker.enqueueQueue, FleetBroker.jobsQueue(Self.served)]
         try await eventually("the management plugin to list the consumers") {
             let listed = try await place.stack.ask("GET", "/api/consumers/\(place.name)")
             return wanted.allSatisfy { listed.contains("\"name\":\"\($0)\"") }

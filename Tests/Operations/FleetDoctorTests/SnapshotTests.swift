@@ -126,7 +126,7 @@ struct SnapshotTests {
     @Test("A paused subsystem needs no consumer")
     func paused() {
         var deployment = Self.healthy
-        for name in ["gaia.jobs.api", "gaia.jobs.api.high"] { deployment.broker?.queues[name]?.consumers = 0 }
+        deployment.broker?.queues["gaia.jobs.api"]?.consumers = 0
         #expect(Set(deployment.findings.map(\.fault)) == [.consumerMissing])
         deployment.database?.fleet?.pauses = [PauseRecord(scope: "api", reason: "", since: "")]
         #expect(deployment.findings.isEmpty)

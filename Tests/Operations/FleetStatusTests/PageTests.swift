@@ -84,7 +84,7 @@ struct PageTests {
     func unknown() {
         let row = page(frame(snapshot(ledger([worker()])))).lines.first { $0.text.hasPrefix("api") }
         #expect(
-            row?.text.split(separator: " ").map(String.init) == ["api", "1,204", "4", "2", "–", "–", "–", "–", "–"])
+            row?.text.split(separator: " ").map(String.init) == ["api", "1,204", "4", "1", "–", "–", "–", "–", "–"])
     }
 
     @Test("The page says if there are no workers, or if the ledger has not answered yet")

@@ -34,7 +34,6 @@ func ledger(_ workers: [WorkerRecord], _ change: (inout FleetOverview) -> Void =
 }
 
 let queues = [
-    BrokerSnapshot.Queue(name: "gaia.jobs.api.high", ready: 0, consumers: 1),
     BrokerSnapshot.Queue(name: "gaia.jobs.api", ready: 1_204, consumers: 1),
     BrokerSnapshot.Queue(name: "gaia.enqueue", ready: 0, consumers: 1),
     BrokerSnapshot.Queue(name: "gaia.dead", ready: 0, consumers: 0),

@@ -31,7 +31,7 @@ struct CronCommandTests {
         try await TestFleet.use(definitions: [Work.definition(recorder)]) { fleet in
             let set = [
                 "cron", "set", "nightly", "--every", "@yearly", "--type", Work.type.name, "--payload", #"{"text":"a"}"#,
-                "--deadline", "2h", "--attempts", "3", "--backoff", "fixed 5s", "--urgent", "--correlation-id", "c",
+                "--deadline", "2h", "--attempts", "3", "--backoff", "fixed 5s", "--correlation-id", "c",
             ]
             try await gaia(fleet, set)
             try await miss(fleet)
@@ -54,7 +54,7 @@ struct CronCommandTests {
                 for run in recorder.runs {
                     let job = try #require(try await fleet.job(run.context.key))
                     #expect(
-                        job.attemptsMax == 3 && job.backoff == "fixed 5s" && job.isUrgent && job.correlationID == "c")
+                        job.attemptsMax == 3 && job.backoff == "fixed 5s" && job.correlationID == "c")
                     #expect(job.deadlineAt != nil)
                 }
                 try await gaia(fleet, ["cron", "run", "none"], status: 66)
@@ -66,7 +66,8 @@ struct CronCommandTests {
     func overHTTP() async throws {
         try await HTTPFleet.use(definitions: [Work.definition(recorder)]) { web in
             let store = web.fleet.store
-            let schedule = workJSON("bell", "a", #", "urgent": true, "cron": {"every": "@yearly", "overlap": "skip"}"#)
+            let schedule = workJSON(
+                "bell", "a", #", "max_attempts": 3, "cron": {"every": "@yearly", "overlap": "skip"}"#)
             #expect(try await web.post(schedule).status == 202)
             #expect(try await store.pauseSchedule("bell", true))
             let again = try await web.post(schedule)

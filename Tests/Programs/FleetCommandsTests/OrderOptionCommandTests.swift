@@ -25,7 +25,7 @@ struct OrderOptionCommandTests {
             let job = ["--type", Work.type.name, "--payload", #"{"text":"a"}"#]
             let options = ["--priority", "-5", "--group", "g", "--group-failure", "skip", "--debounce", "1ms"]
             let (one, cron) = (["enqueue", "--key", "one"] + job, ["cron", "set", "n", "--every", "@yearly"] + job)
-            for bad in [["--priority", "101"], ["--group", ""], ["--debounce", "1s"], ["--group", "g", "--urgent"]] {
+            for bad in [["--priority", "101"], ["--group", ""], ["--debounce", "1s"]] {
                 try await gaia(fleet, one + bad, status: 64)
             }
             #expect(try await gaia(fleet, one + options, status: 1).contains(Self.advice))

@@ -68,8 +68,7 @@ struct AutoscalingTests {
         }
         // They were published an hour ago.
         let messages = try (0..<200).map { number in
-            var job = try Job(Work(number < 3 ? "long" : "short"), key: "job-\(number)")
-            job.isUrgent = number < 20
+            let job = try Job(Work(number < 3 ? "long" : "short"), key: "job-\(number)")
             return job.message(publishedAt: WallClock.milliseconds - 3_600_000)
         }
         try await fleet.publish(messages)

@@ -26,7 +26,7 @@ struct EntranceFuzzTests {
     private static let types = [
         Work.type.name, Work.type.name, Work.type.name, "test.other.v1", "Test.work.v1",
         "test.work.v99999999999999999999",
-        "urgent.test.work.v1", "test", ".", "nobody.there.v1", "",
+        "test", ".", "nobody.there.v1", "",
     ]
 
     private static let documents = [
@@ -40,7 +40,7 @@ struct EntranceFuzzTests {
     ]
 
     private static let members = [
-        #""delay_ms":1"#, #""deadline_ms":1"#, #""max_attempts":3"#, #""backoff":"fixed 1ms""#, #""urgent":true"#,
+        #""delay_ms":1"#, #""deadline_ms":1"#, #""max_attempts":3"#, #""backoff":"fixed 1ms""#,
         #""subject":"s""#, #""priority":5"#, #""group":"g""#, #""group_failure":"skip""#, #""debounce_ms":1"#,
         #""reply_to":"reply""#, #""correlation_id":"c""#, #""cron":{"every":"0 0 1 1 *","zone":"UTC"}"#,
         #""key":"again""#,
@@ -254,7 +254,7 @@ struct EntranceFuzzTests {
         let text: String =
             switch kind {
             case "type": random.pick(types)
-            case "subsystem": random.pick(["test", "test", "test", "", "urgent", "nobody"])
+            case "subsystem": random.pick(["test", "test", "test", "", "ordered", "nobody"])
             // Few keys, so that calls often concern the same job.
             case "key": random.chance(oneIn: 4) ? random.pick(storable) : "k\(Int.random(in: 0...9, using: &random))"
             case "jsonb": random.pick(documents.filter { !$0.isEmpty } + ["null", "1e400", "\"a\"", #"{"text":1}"#])

@@ -213,7 +213,7 @@ def test_a_job_in_a_psycopg_transaction_exists_only_after_the_commit(rig: Rig) -
     rig.worker()
     second = timedelta(seconds=1)
     options: dict[str, Any] = {"subject": "acme", "run": "r", "priority": 3, "group": "g", "group_failure": "skip", "attempts": 4}
-    options |= {"deadline": second * 600, "backoff": "fixed 1s", "debounce": second / 10, "debounce_max": second, "urgent": False}
+    options |= {"deadline": second * 600, "backoff": "fixed 1s", "debounce": second / 10, "debounce_max": second}
     options |= {"expires_in": second * 3600}
     with psycopg.connect(rig.servers.database_url) as connection:
         dropped = rig.send("echo", key="dropped", transaction=connection)

@@ -17,14 +17,13 @@ struct LatencyBench: Benchmark {
             floor: the steady rate, for the workers and in turns for a loop in C that has the ledger's statements, but no handlers, \
             leases or retries. It also shows their processor time and thread switches (3).
             relay: from the commit of an enqueue by SQL to the claim (500).
-            urgent: from the confirm of an urgent job to its claim, while 10,000 others fill all slots and the queue (100).
             rescue: from SIGKILL of a worker until another has claimed its job (50).
             failover: from SIGKILL of the leader until the next one has published a job (100).
             republish: until a job is claimed whose message is lost, while 500 to 1,000 others are in the queue (5).
             """)
 
     enum Phase: String, CaseIterable, ExpressibleByArgument {
-        case result, floor, relay, urgent, rescue, failover, republish
+        case result, floor, relay, rescue, failover, republish
     }
 
     @Option(parsing: .upToNextOption, help: "The phases to run.")
@@ -51,7 +50,6 @@ struct LatencyBench: Benchmark {
                 case .result: try await result(lab)
                 case .floor: try await floor(lab)
                 case .relay: report.add("from enqueue by SQL to claim", times: try await relay(lab))
-                case .urgent: report.add("from urgent publish to claim", times: try await urgent(lab))
                 case .rescue: report.add("from worker's kill to next claim", times: try await rescue(lab))
                 case .failover: report.add("from leader's kill to publish", times: try await failover(lab))
                 case .republish: report.add("from lost message to claim", times: try await republish(lab))
@@ -104,23 +102,6 @@ struct LatencyBench: Benchmark {
             try await lab.store.enqueueBySQL(NoopParameters(), key: key)
             return try await lab.wait(forJob: key) { $0.claimedAt != nil }
         }
-    }
-
-    private func urgent(_ lab: Lab) async throws -> [Duration] {
-        try await lab.start(workers: 2)
-        // The jobs take different times. Otherwise all slots would become free at once.
-        try await lab.publish(
-            (1...10_000).map { try Job(NoopParameters(ms: 200 + $0 * 7_919 % 401), key: "slow-\($0)") })
-        let times = try await timeRounds(rounds ?? 100) { key in
-            var job = try Job(NoopParameters(), key: key)
-            job.isUrgent = true
-            try await lab.publish([job])
-            return try await lab.wait(forJob: key) { $0.claimedAt != nil }
-        }
-        guard try await AMQPSession.withConnection(lab.amqp, { try await $0.waitingNoops() }) > 0 else {
-            throw failure("the other jobs ended before the last round; use fewer --rounds")
-        }
-        return times
     }
 
     private func rescue(_ lab: Lab) async throws -> [Duration] {

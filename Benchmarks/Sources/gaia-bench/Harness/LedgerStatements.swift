@@ -120,8 +120,7 @@ extension FleetStore {
                 "\(id)", "\(epoch)",
                 repeated("'gaia'::text"), "$1::text[]", repeated("'\(type)'::text"), repeated("'{}'::text"), nothing,
                 nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("null::int8"), repeated("true"),
-                nothing,
-                repeated("false"), nothing, repeated("now()"), "'{}'::text[]",
+                nothing, nothing, repeated("now()"), "'{}'::text[]",
             ])
         let complete = Self.filled(
             Self.claimAndCompleteSQL.complete,

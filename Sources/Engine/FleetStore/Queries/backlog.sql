@@ -4,9 +4,9 @@
 -- Stores delivered jobs, and locks those that the ledger has already. Returns the jobs that are new or can start. A new job is
 -- refused if its options need the mode fair, or if it would expire during its delay. `SQL.classify` tells about the others.
 -- One array per column, with one element per job: $1 subsystems, $2 keys, $3 types, $4 payloads, $5 reply-tos, $6 correlation ids,
--- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent,
--- $15 runs, $16 publish times, $17 priorities, $18 groups, $19 whether the group skips, $20 quiet times, $21 longest delays,
--- $22 delays, $23 expiries
+-- $7 subjects, $8 traceparents, $9 producers, $10 attempts at most, $11 deadlines, $12 repeatable, $13 backoffs,
+-- $14 runs, $15 publish times, $16 priorities, $17 groups, $18 whether the group skips, $19 quiet times, $20 longest delays,
+-- $21 delays, $22 expiries
 with arrived as materialized (
     select a.*, d.not_before, case
         when a.priority = 0 and a.group_name is null and d.not_before is null
@@ -15,20 +15,20 @@ with arrived as materialized (
         when (a.priority <> 0 or a.group_name is not null) and not gaia.is_fair(a.subsystem) then 'mode' end as refusal
     from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::int4[],
-        $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[], $16::timestamptz[], $17::int4[], $18::text[], $19::bool[],
-        $20::int8[], $21::int8[], $22::int8[], $23::timestamptz[]
+        $11::int8[], $12::bool[], $13::text[], $14::text[], $15::timestamptz[], $16::int4[], $17::text[], $18::bool[],
+        $19::int8[], $20::int8[], $21::int8[], $22::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
+            deadline_ms, repeatable, backoff, run, published_at, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
             delay_ms, expires_at)
     cross join lateral (select now() + a.delay_ms * interval '1 millisecond') d (not_before)
 ), stored as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
-        deadline, repeatable, backoff, urgent, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at,
+        deadline, repeatable, backoff, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at,
         queued_at)
     select subsystem, key, type, case when not_before is null then 'queued' else 'scheduled' end, attempts_max, payload,
         sha256(convert_to(payload, 'UTF8')), reply_to, correlation_id,
-        subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, urgent, run, priority, group_name,
+        subject, traceparent, producer, deadline_ms * interval '1 millisecond', repeatable, backoff, run, priority, group_name,
         group_skips, debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', not_before, expires_at,
         case when not_before is null then gaia.publish_time(published_at) end
     from arrived
@@ -90,7 +90,7 @@ from gaia.pick($1, $2::text[], $3::int8[], $4::int4[], $5::text[], $6::int4[], $
 -- The jobs that a request has picked, in starting order.
 -- $1 worker, $2 epoch, $3 request id
 select b.subsystem, b.key, b.taken_at, j.type, j.payload, j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer,
-    j.backoff, j.urgent, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
+    j.backoff, j.priority, j.group_name, j.group_skips, j.claimed_at is null as is_new,
     greatest(0, date_part('epoch', now() - greatest(b.since, j.replayed_at, j.due_at)) * 1000)::int8 as age_ms, j.run
 from gaia.backlog b
 cross join lateral (select * from gaia.job where subsystem = b.subsystem and key = b.key offset 0) j

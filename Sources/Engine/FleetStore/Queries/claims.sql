@@ -4,29 +4,29 @@
 -- Claims all jobs that are new, or that can start and need not wait in the backlog. A job without a row in the answer was not claimed;
 -- `SQL.classify` finds out why. That needs another statement, since this one still sees the old state of the table. Some jobs end when
 -- they are claimed, and come back with their final state: see gaia.claim_of.
--- A job that this epoch runs already is claimed again only if $19 names its token. Otherwise a late copy of this statement would take
+-- A job that this epoch runs already is claimed again only if $18 names its token. Otherwise a late copy of this statement would take
 -- the job from the attempt that has started since.
--- $1 worker, $2 epoch; then one array per column, with one element per job; $19 claims as TOKEN/SUBSYSTEM/KEY
+-- $1 worker, $2 epoch; then one array per column, with one element per job; $18 claims as TOKEN/SUBSYSTEM/KEY
 with arrived as (
     select a.*, exists (
         select from gaia.cancellation c where c.subsystem = a.subsystem and c.key = a.key)
         or gaia.run_cancel_reason(a.run, false) is not null as is_cancelled
     from unnest(
         $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[], $10::text[], $11::text[],
-        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::bool[], $17::text[], $18::timestamptz[]
+        $12::int4[], $13::int8[], $14::bool[], $15::text[], $16::text[], $17::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run, published_at)
+            deadline_ms, repeatable, backoff, run, published_at)
 ), me as (
     select id from gaia.worker where id = $1 and epoch = $2 and state <> 'gone'
 ), taken as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempt, attempts_max, token, worker, epoch, payload, payload_hash, reply_to,
-        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, urgent, run, finished_at,
+        correlation_id, subject, traceparent, producer, claimed_at, deadline, repeatable, backoff, run, finished_at,
         errors, queued_at, started_at)
     select a.subsystem, a.key, a.type, case when a.is_cancelled then 'cancelled' else 'running' end,
         case when a.is_cancelled then 0 else 1 end, a.attempts_max, greatest(1, (select gaia.token_floor())), $1, $2, a.payload,
         sha256(convert_to(a.payload, 'UTF8')), a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now(),
-        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent, a.run,
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.run,
         case when a.is_cancelled then now() end,
         case when a.is_cancelled then jsonb_build_array(gaia.error_of(a.subsystem, a.key, 'cancelled', 0, null, a.run))
             else '[]' end,
@@ -45,7 +45,7 @@ with arrived as (
         alone = false
     where j.type = excluded.type
       and j.payload_hash = excluded.payload_hash
-      and (j.state = 'running' and j.worker = $1 and j.epoch = $2 and j.token || '/' || j.subsystem || '/' || j.key = any ($19::text[])
+      and (j.state = 'running' and j.worker = $1 and j.epoch = $2 and j.token || '/' || j.subsystem || '/' || j.key = any ($18::text[])
         or gaia.is_takeable(j)
           -- `j` is the newest version of the row, but workers and cancellations are read as of the start of this statement. So a job
           -- that has changed since is left to the next claim.

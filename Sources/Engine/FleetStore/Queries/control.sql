@@ -40,20 +40,20 @@ where exists (
 -- run, have finished or wait in the backlog are not changed and not returned.
 -- One array per column, with one element per job, as in `SQL.claim` without its first two: $1 subsystems, $2 keys, $3 types,
 -- $4 payloads, $5 reply-tos, $6 correlation ids, $7 subjects, $8 traceparents, $9 producers, $10 attempts at most,
--- $11 deadlines, $12 repeatable, $13 backoffs, $14 urgent, $15 runs, $16 publish times
+-- $11 deadlines, $12 repeatable, $13 backoffs, $14 runs, $15 publish times
 with arrived as (
     select * from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::bool[], $13::text[], $14::bool[], $15::text[], $16::timestamptz[]
+        $10::int4[], $11::int8[], $12::bool[], $13::text[], $14::text[], $15::timestamptz[]
     ) as a (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            deadline_ms, repeatable, backoff, urgent, run, published_at)
+            deadline_ms, repeatable, backoff, run, published_at)
 ), held as (
     insert into gaia.job as j (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent,
-        producer, not_before, deadline, repeatable, backoff, urgent, run, queued_at)
+        producer, not_before, deadline, repeatable, backoff, run, queued_at)
     select a.subsystem, a.key, a.type, 'scheduled', a.attempts_max, a.payload, sha256(convert_to(a.payload, 'UTF8')),
         a.reply_to, a.correlation_id, a.subject, a.traceparent, a.producer, now() + interval '100 years',
-        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.urgent, a.run, gaia.publish_time(a.published_at)
+        a.deadline_ms * interval '1 millisecond', a.repeatable, a.backoff, a.run, gaia.publish_time(a.published_at)
     from arrived a
     order by a.subsystem, a.key
     on conflict (subsystem, key) do update

@@ -24,20 +24,20 @@ select * from gaia.cron_tick($1, $2, $3, $4, $5, $6::text[]::timestamp[], $7, $8
 -- Adds or changes a schedule. Its due ticks stay unless its times change. A pause stays unless the leader made it because of a fault.
 -- $1 name, $2 expression, $3 zone, $4 type, $5 payload, $6 catch up, $7 overlap, $8 first tick in local time, $9 whether the schedule
 -- is hourly, $10 whether its times change, $11 reply-to, $12 correlation id, $13 subject, $14 attempts at most, $15 deadline in ms,
--- $16 backoff, $17 urgent, $18 priority, $19 group, $20 whether the group skips a failure, $21 debounce and $22 its longest delay in ms,
--- $23 expiry in ms
+-- $16 backoff, $17 priority, $18 group, $19 whether the group skips a failure, $20 debounce and $21 its longest delay in ms,
+-- $22 expiry in ms
 insert into gaia.cron as c (
     name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
-    backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, expires_in)
+    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in)
 values (
     $1, $2, $3, $4, $5, $6, $7, gaia.cron_moment(now(), $3, $8::text::timestamp, $9), $11, $12, $13, $14,
-    $15::int8 * interval '1 millisecond', $16, $17, $18::int4, $19, $20, $21::int8 * interval '1 millisecond',
-    $22::int8 * interval '1 millisecond', $23::int8 * interval '1 millisecond')
+    $15::int8 * interval '1 millisecond', $16, $17::int4, $18, $19, $20::int8 * interval '1 millisecond',
+    $21::int8 * interval '1 millisecond', $22::int8 * interval '1 millisecond')
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
     catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
     correlation_id = excluded.correlation_id, subject = excluded.subject, attempts_max = excluded.attempts_max,
-    deadline = excluded.deadline, backoff = excluded.backoff, urgent = excluded.urgent, priority = excluded.priority,
+    deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
     group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
     debounce_max = excluded.debounce_max, expires_in = excluded.expires_in,
     next_at = case when $10 then excluded.next_at else c.next_at end,

@@ -2,32 +2,32 @@
 
 -- name: queueOpen
 -- What is needed to publish a marker. If the clock was set back, the queue's times and its markers prove nothing any more.
--- $1 subsystem, $2 urgent, $3 how long to wait for the last marker before the next is due, in ms
+-- $1 subsystem, $2 how long to wait for the last marker before the next is due, in ms
 with reset as (
-    delete from gaia.queue where subsystem = $1 and urgent = $2 and greatest(marked_at, passed_at) > clock_timestamp()
+    delete from gaia.queue where subsystem = $1 and greatest(marked_at, passed_at) > clock_timestamp()
     returning 1
 )
-insert into gaia.queue as q (subsystem, urgent)
-select $1, $2 where not exists (select from reset)
-on conflict (subsystem, urgent) do update set secret = q.secret
+insert into gaia.queue as q (subsystem)
+select $1 where not exists (select from reset)
+on conflict (subsystem) do update set secret = q.secret
 returning secret, now(),
-    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - $3 * interval '1 millisecond';
+    marked_at is null or coalesce(passed_until >= marked_at, false) or marked_at < now() - $2 * interval '1 millisecond';
 
 -- name: queueMarked
--- $1 subsystem, $2 urgent, $3 the marker's time
-update gaia.queue set marked_at = $3 where subsystem = $1 and urgent = $2;
+-- $1 subsystem, $2 the marker's time
+update gaia.queue set marked_at = $2 where subsystem = $1;
 
 -- name: queuePassed
 -- All messages that were published before a marker have left the queue.
--- $1 subsystem, $2 urgent, $3 the marker's time, $4 its secret
-update gaia.queue set passed_until = $3, passed_at = now()
-where subsystem = $1 and urgent = $2 and secret = $4 and $3 <= now() and $3 > coalesce(passed_until, '-infinity');
+-- $1 subsystem, $2 the marker's time, $3 its secret
+update gaia.queue set passed_until = $2, passed_at = now()
+where subsystem = $1 and secret = $3 and $2 <= now() and $2 > coalesce(passed_until, '-infinity');
 
 -- name: queueConfirm
 -- A marker counts when each worker of its queue has reported the messages that it holds. If a worker has ended without that, its
 -- messages are in the queue again, and the marker proves nothing. Returns how many markers count now.
 with judged as materialized (
-    select q.subsystem, q.urgent, q.passed_at, s.*
+    select q.subsystem, q.passed_at, s.*
     from gaia.queue q
     cross join lateral (
         select count(*) filter (where w.state <> 'gone') as silent, count(*) filter (where w.state = 'gone') as ended
@@ -42,7 +42,7 @@ with judged as materialized (
         passed_until = case when j.ended = 0 then q.passed_until end,
         marked_at = case when j.ended = 0 then q.marked_at end
     from judged j
-    where (q.subsystem, q.urgent, q.passed_at) = (j.subsystem, j.urgent, j.passed_at) and j.silent = 0
+    where (q.subsystem, q.passed_at) = (j.subsystem, j.passed_at) and j.silent = 0
     returning j.ended
 )
 select count(*) from decided where ended = 0;
@@ -56,14 +56,14 @@ select count(*) from decided where ended = 0;
 -- Locked jobs are left to the next pass. Returns for each queue how many jobs were lost, and how many need a marker.
 -- $1 first page, $2 page after the last, $3 how long a job waits before it needs a marker, in ms, $4 recheck after ms
 with judged as materialized (
-    select j.subsystem, j.key, j.urgent, j.xmin as version, j.worker as owner, case
+    select j.subsystem, j.key, j.xmin as version, j.worker as owner, case
         when j.state = 'running' and exists (
             select from gaia.worker w where w.id = j.worker and w.epoch = j.epoch and w.state <> 'gone')
         then case when j.token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
         -- A time that far ahead means that the clock was set back.
         when j.message_seen_at is null or j.message_seen_at > now() + interval '15 minutes' then 'new'
         when j.message_seen_at < (
-            select checked_until from gaia.queue q where q.subsystem = j.subsystem and q.urgent = j.urgent and checked_until <= now())
+            select checked_until from gaia.queue q where q.subsystem = j.subsystem and checked_until <= now())
         then 'lost'
         when j.message_seen_at <= now() - $3 * interval '1 millisecond' then 'unchecked' end as verdict
     from gaia.job j
@@ -95,26 +95,26 @@ with judged as materialized (
     select subsystem, key, now() + $4 * interval '1 millisecond', 'recheck', worker, epoch from locked where verdict = 'recheck'
     on conflict (subsystem, key) do nothing
 ), found as materialized (
-    select subsystem, urgent, count(*) filter (where verdict = 'lost') as lost, count(*) filter (where verdict <> 'lost') as unchecked
+    select subsystem, count(*) filter (where verdict = 'lost') as lost, count(*) filter (where verdict <> 'lost') as unchecked
     from (
-        select subsystem, urgent, verdict from locked where verdict <> 'recheck'
+        select subsystem, verdict from locked where verdict <> 'recheck'
         union all
-        select subsystem, urgent, verdict from judged where verdict = 'unchecked'
+        select subsystem, verdict from judged where verdict = 'unchecked'
     ) n
-    group by subsystem, urgent
+    group by subsystem
 ), counted as (
     update gaia.queue q
     set lost_at = now(), lost_jobs = f.lost + case when q.lost_at > now() - interval '1 hour' then q.lost_jobs else 0 end
     from found f
-    where q.subsystem = f.subsystem and q.urgent = f.urgent and f.lost > 0
+    where q.subsystem = f.subsystem and f.lost > 0
 )
-select subsystem, urgent, lost, unchecked from found;
+select subsystem, lost, unchecked from found;
 
 -- name: queueList
 -- How far each queue was compared, and how many jobs it has lost lately.
-select subsystem, urgent, checked_until, case when lost_at > now() - interval '1 hour' then lost_jobs else 0 end as lost_jobs
+select subsystem, checked_until, case when lost_at > now() - interval '1 hour' then lost_jobs else 0 end as lost_jobs
 from gaia.queue
-order by subsystem, urgent;
+order by subsystem;
 
 -- name: messagesSeen
 -- The messages of these jobs exist, although they are not in their queue: a worker holds them, or has moved them. Most jobs are
@@ -126,7 +126,7 @@ cross join lateral (
     select from gaia.job h
     where h.subsystem = n.subsystem and h.key = n.key and h.finished_at is null
       and ($3 > 0 or h.message_seen_at < (
-        select passed_until from gaia.queue q where q.subsystem = h.subsystem and q.urgent = h.urgent))
+        select passed_until from gaia.queue q where q.subsystem = h.subsystem))
     for no key update skip locked
 ) locked
 where j.subsystem = n.subsystem and j.key = n.key;
@@ -168,7 +168,7 @@ with dead as materialized (
     for no key update
 ), recent as materialized (
     select j.worker, j.subsystem, j.key,
-        row_number() over (partition by j.worker, j.subsystem, j.urgent order by j.finished_at desc) as position
+        row_number() over (partition by j.worker, j.subsystem order by j.finished_at desc) as position
     from gaia.job j
     where exists (select from dead) and j.ctid >= '(0,0)' and j.worker = any (array(select id from dead))
       and j.finished_at > (select renewed_at from dead where id = j.worker) - interval '2 minutes'

@@ -9,25 +9,25 @@ select gaia.enqueue($1, $2::jsonb, $3) as answer;
 -- or if it would expire during its delay.
 -- One array per column: $1 subsystem, $2 key, $3 type, $4 payload, $5 reply-to, $6 correlation id, $7 subject,
 -- $8 traceparent, $9 producer, $10 attempts at most (0: the type's own), $11 delay in ms, $12 deadline in ms,
--- $13 backoff, $14 urgent, $15 priority, $16 group, $17 whether the group skips a failure, $18 debounce and $19 its longest delay in ms,
--- $20 run, $21 expiry, $22 whether it would expire during its delay
+-- $13 backoff, $14 priority, $15 group, $16 whether the group skips a failure, $17 debounce and $18 its longest delay in ms,
+-- $19 run, $20 expiry, $21 whether it would expire during its delay
 with wanted as (
     select * from unnest(
         $1::text[], $2::text[], $3::text[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], $9::text[],
-        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::bool[], $15::int4[], $16::text[], $17::bool[], $18::int8[], $19::int8[],
-        $20::text[], $21::timestamptz[], $22::bool[]
+        $10::int4[], $11::int8[], $12::int8[], $13::text[], $14::int4[], $15::text[], $16::bool[], $17::int8[], $18::int8[],
+        $19::text[], $20::timestamptz[], $21::bool[]
     ) with ordinality as w (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max,
-            delay_ms, deadline_ms, backoff, urgent, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run,
+            delay_ms, deadline_ms, backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run,
             expires_at, expires_in_delay, number)
     where (priority = 0 and group_name is null or gaia.is_fair(subsystem)) and not expires_in_delay
 ), made as (
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject,
-        traceparent, producer, not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run,
+        traceparent, producer, not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run,
         expires_at)
     select subsystem, key, type, 'scheduled', attempts_max, payload, sha256(convert_to(payload, 'UTF8')), reply_to,
         correlation_id, subject, traceparent, producer, now() + delay_ms * interval '1 millisecond',
-        deadline_ms * interval '1 millisecond', backoff, urgent, priority, group_name, group_skips,
+        deadline_ms * interval '1 millisecond', backoff, priority, group_name, group_skips,
         debounce_ms * interval '1 millisecond', debounce_max_ms * interval '1 millisecond', run, expires_at
     from wanted
     order by subsystem, key
@@ -164,7 +164,7 @@ with modes as materialized (
 select a.subsystem, a.key, a.due_at, a.reason, j.type,
     case when not j.needs_normalising then case when a.is_for_backlog then '' else j.payload end
         when octet_length(j.payload) > $2::int8 then left(j.payload, 200) else j.payload end as payload,
-    j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer, j.backoff, j.urgent, j.needs_normalising,
+    j.reply_to, j.correlation_id, j.subject, j.traceparent, j.producer, j.backoff, j.needs_normalising,
     octet_length(j.payload)::int8 as bytes, a.is_for_backlog, j.run
 from scheduled a
 left join lateral (

@@ -253,7 +253,7 @@ select name from gaia.known_subsystem order by name;
 
 -- name: measureDemand
 -- No row if the subsystem's jobs wait in a broker that does not answer.
--- $1 subsystem, $2 messages and $3 consumers of its queues, or null; $4 the most to count
+-- $1 subsystem, $2 messages and $3 consumers of its queue, or null; $4 the most to count
 select d.*
 from (select s from gaia.subsystem s where name = $1 and ($2::int8 is not null or gaia.uses_backlog(name)) offset 0) known,
     gaia.measure_demand(known.s, $2, $3::int8, $4::int4) d;

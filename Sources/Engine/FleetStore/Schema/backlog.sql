@@ -24,10 +24,10 @@ begin
     return clock;
 end $$;
 
--- Urgent jobs come before all priorities. A job that must run alone has 2000, so that it has a lane of its own.
+-- A job that must run alone has 2000, so that it comes first and has a lane of its own.
 create or replace function gaia.backlog_priority(j gaia.job) returns smallint
 language sql immutable as $$
-    select (case when j.crashes >= 2 then 2000 when j.urgent then 1000 + j.priority else j.priority end)::smallint
+    select (case when j.crashes >= 2 then 2000 else j.priority end)::smallint
 $$;
 
 create or replace function gaia.weight_of(the_subsystem text, the_subject text) returns double precision

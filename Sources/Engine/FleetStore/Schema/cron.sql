@@ -107,10 +107,10 @@ begin
     -- by hand.
     insert into gaia.job (
         subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
+        backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
     values (
         the_subsystem, the_key, c.type, 'scheduled', c.attempts_max, c.payload, c.reply_to, c.correlation_id, c.subject,
-        the_producer, now(), c.deadline, c.backoff, c.urgent, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max,
+        the_producer, now(), c.deadline, c.backoff, c.priority, c.group_name, c.group_skips, c.debounce, c.debounce_max,
         the_key, the_tick + c.expires_in)
     on conflict (subsystem, key) do nothing;
     if found then

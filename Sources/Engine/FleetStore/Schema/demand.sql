@@ -98,7 +98,7 @@ begin
     into jobs, since;
 end $$;
 
--- Adds up the backlog, the queues, and the messages that wait in workers. `messages` and `consumers` are those of the queues, or null
+-- Adds up the backlog, the queue, and the messages that wait in workers. `messages` and `consumers` are those of the queue, or null
 -- if the broker does not answer.
 create or replace function gaia.measure_demand(
     s gaia.subsystem, messages bigint, consumers bigint, count_max integer,

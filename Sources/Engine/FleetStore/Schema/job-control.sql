@@ -12,7 +12,7 @@
 create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
     run text default null, expires_at timestamptz default null
 ) returns text
@@ -20,7 +20,7 @@ language plpgsql as $$
 #variable_conflict use_variable
 declare
     answer text := gaia.enqueue_known(
-        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
         group_failure, debounce, debounce_max, run, expires_at);
     refusal record;
 begin
@@ -35,7 +35,7 @@ $$;
 
 -- Raises an error unless these options are valid. `Job.setOrder` in the program has the same rules.
 create or replace function gaia.check_order(
-    priority integer, group_name text, group_failure text, debounce interval, debounce_max interval, urgent boolean) returns void
+    priority integer, group_name text, group_failure text, debounce interval, debounce_max interval) returns void
 language plpgsql immutable as $$
 declare
     flaw constant text := case
@@ -46,7 +46,6 @@ declare
         when priority is null or priority not between -100 and 100 then 'the priority must be a whole number from -100 to 100'
         when octet_length(group_name) not between 1 and 200 or group_name ~ '[\x01-\x1f\x7f]'
             then 'the name of a group must be 1 to 200 bytes of printable text; hash a longer one'
-        when group_name is not null and urgent then 'a job of a group cannot be urgent, because it must not overtake; give it a priority'
         when debounce not between '1 millisecond' and '24 hours' then 'the quiet time of a debounce must be from 1 ms to a day'
         when debounce_max not between debounce and '24 hours'
             then 'the longest delay of a debounce must be at least its quiet time, and at most a day' end;
@@ -60,7 +59,7 @@ end $$;
 create or replace function gaia.enqueue_known(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
     run text default null, expires_at timestamptz default null
 ) returns text
@@ -74,7 +73,7 @@ declare
     is_same boolean;
 begin
     if type is null or type !~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' or octet_length(type) > 120
-        or octet_length(the_subsystem) > 40 or the_subsystem in ('urgent', 'ordered') then
+        or octet_length(the_subsystem) > 40 or the_subsystem = 'ordered' then
         raise exception '''%'' is not a job type', type using errcode = 'invalid_parameter_value',
             hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, as in api.request.v1';
     end if;
@@ -91,7 +90,7 @@ begin
     end if;
     if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
         or delay not between interval '0' and interval '100 years'
-        or deadline <= interval '0' or deadline > interval '100 years' or urgent is null then
+        or deadline <= interval '0' or deadline > interval '100 years' then
         raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 100 years, deadline above 0'
             using errcode = 'invalid_parameter_value';
     end if;
@@ -106,7 +105,7 @@ begin
         perform gaia.check_run(run);
     end if;
     if priority is distinct from 0 or num_nonnulls(group_name, group_failure, debounce, debounce_max) > 0 then
-        perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max, urgent);
+        perform gaia.check_order(priority, group_name, group_failure, debounce, debounce_max);
         if debounce is not null then
             debounce_max := coalesce(debounce_max, least(debounce * 10, '24 hours'));
         end if;
@@ -114,10 +113,10 @@ begin
     loop
         insert into gaia.job (
             subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, urgent, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
+            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at)
         values (
             the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
-            'sql', now() + delay, deadline, backoff, urgent, priority, group_name, group_failure is not distinct from 'skip', debounce,
+            'sql', now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
             debounce_max, run, expires_at)
         on conflict on constraint job_pkey do nothing
         returning true, finished_at is not null into made, has_ended;

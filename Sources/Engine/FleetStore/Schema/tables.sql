@@ -94,7 +94,6 @@ create table gaia.job (
     alone boolean not null default false,
     -- False if the job's effect must not be repeated: if its worker dies, the job becomes indeterminate.
     repeatable boolean not null default true,
-    urgent boolean not null default false,
     -- These options need the backlog: see backlog.sql.
     priority smallint not null default 0,
     group_name text,
@@ -347,7 +346,7 @@ create table gaia.subsystem (
 create table gaia.job_type (
     name text primary key check (
         name ~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' and length(name) <= 120
-        and length(split_part(name, '.', 1)) <= 40 and split_part(name, '.', 1) <> 'urgent'),
+        and length(split_part(name, '.', 1)) <= 40 and split_part(name, '.', 1) <> 'ordered'),
     summary text not null,
     -- The JSON Schema of its payload.
     schema text not null,
@@ -492,7 +491,6 @@ create table gaia.cron (
     expires_in interval,
     deadline interval,
     backoff text,
-    urgent boolean not null default false,
     priority smallint not null default 0 check (priority between -100 and 100),
     group_name text check (octet_length(group_name) between 1 and 200),
     group_skips boolean not null default false,
@@ -575,7 +573,7 @@ create table gaia.pause (
     since timestamptz not null default now()
 );
 
--- What the leader has last seen in the queues of a subsystem, unless they were empty. See gaia.measure_demand.
+-- What the leader has last seen in the queue of a subsystem, unless it was empty. See gaia.measure_demand.
 create table gaia.queue_wait (
     subsystem text primary key,
     -- Since when the oldest message has waited.
@@ -589,8 +587,7 @@ create table gaia.queue_wait (
 
 -- How far each job queue was compared with the ledger. See `QueueComparison`.
 create table gaia.queue (
-    subsystem text not null,
-    urgent boolean not null,
+    subsystem text primary key,
     -- Markers must have it, so that a producer cannot forge one.
     secret text not null default gen_random_uuid(),
     -- When the last marker was published.
@@ -602,8 +599,7 @@ create table gaia.queue (
     checked_until timestamptz,
     -- When such jobs were last found, and how many in a row.
     lost_at timestamptz,
-    lost_jobs bigint not null default 0,
-    primary key (subsystem, urgent)
+    lost_jobs bigint not null default 0
 );
 
 -- What operators did. The row is written before the action, so no action can happen without one.

@@ -149,7 +149,7 @@ end $$;
 create or replace function gaia.enqueue_after(
     after jsonb, type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
     correlation_id text default null, subject text default null, max_attempts integer default 0,
-    deadline interval default null, backoff text default null, urgent boolean default false, priority integer default 0,
+    deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
     run text default null, expires_at timestamptz default null
 ) returns text
@@ -170,7 +170,7 @@ begin
     end if;
     select e into flawed
     from jsonb_array_elements(after) e, lateral (select coalesce(e ->> 'job', e #>> '{}') as job) n
-    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^(urgent|ordered)/' and strpos(n.job, '/') <= 41
+    where (n.job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and n.job !~ '^ordered/' and strpos(n.job, '/') <= 41
         and octet_length(n.job) - strpos(n.job, '/') <= 200
         and case jsonb_typeof(e) when 'object'
             then e - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(e -> 'always'), 'boolean') = 'boolean'
@@ -183,7 +183,7 @@ begin
             hint = 'write "SUBSYSTEM/KEY", or {"job": "SUBSYSTEM/KEY"} with either "always": true or "on_failure": true';
     end if;
     answer := gaia.enqueue(
-        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, urgent, priority, group_name,
+        type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
         group_failure, debounce, debounce_max, run, expires_at);
     if after = '[]' then
         return answer;
@@ -252,7 +252,7 @@ begin
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
-            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff', child ? 'urgent',
+            (child ->> 'deadline_ms')::bigint * interval '1 millisecond', child ->> 'backoff',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             (child ->> 'debounce_ms')::bigint * interval '1 millisecond',
             (child ->> 'debounce_max_ms')::bigint * interval '1 millisecond', coalesce(child ->> 'run', the_run),

@@ -9,27 +9,16 @@ package struct Intake: Sendable {
         var picked: [Arrival] = []
         /// Whether waiting messages get the next free slots. They take turns with picks, so neither starves the other.
         var isTurnOfMessages = false
-        var urgent: [Arrival] = []
-        var normal: [Arrival] = []
-        /// Slots given out while both urgent and normal jobs waited. Each ``normalShare`` of them earn a normal job a slot.
-        var normalCredit = 0
+        /// Deliveries from the broker, in order of arrival.
+        var messages: [Arrival] = []
 
-        var waiting: Int { picked.count + urgent.count + normal.count }
+        var waiting: Int { picked.count + messages.count }
 
         mutating func removeAll() -> [Arrival] {
-            defer { (picked, urgent, normal) = ([], [], []) }
-            return picked + urgent + normal
-        }
-
-        mutating func removeAll(where isGone: (Arrival) -> Bool) {
-            urgent.removeAll(where: isGone)
-            normal.removeAll(where: isGone)
+            defer { (picked, messages) = ([], []) }
+            return picked + messages
         }
     }
-
-    /// While urgent and normal jobs wait, one slot in this many goes to a normal job. So urgent jobs come first, but never starve
-    /// the others.
-    package static let normalShare = 8
 
     private var lanes: [String: Lane]
     /// The lanes in a fixed order, and the index of the first one for the next batch. It rotates, so that a busy lane does not
@@ -52,7 +41,7 @@ package struct Intake: Sendable {
             generation = newest
             // The old connection is lost, so the broker redelivers these messages.
             let isLost = { (arrival: Arrival) in arrival.tag.message.map { $0.generation < newest } ?? false }
-            for name in order { lanes[name]?.removeAll(where: isLost) }
+            for name in order { lanes[name]?.messages.removeAll(where: isLost) }
             postponed.removeAll(where: isLost)
         }
         var refused: [Arrival] = []
@@ -65,10 +54,8 @@ package struct Intake: Sendable {
                 refused.append(arrival)
             } else if arrival.tag.message == nil {
                 lanes[subsystem]?.picked.append(arrival)
-            } else if arrival.job.isUrgent {
-                lanes[subsystem]?.urgent.append(arrival)
             } else {
-                lanes[subsystem]?.normal.append(arrival)
+                lanes[subsystem]?.messages.append(arrival)
             }
         }
         return refused
@@ -101,9 +88,8 @@ package struct Intake: Sendable {
 
     /// Removes and returns the waiting deliveries of a subsystem that came from the broker.
     mutating func removeMessages(of subsystem: String) -> [Arrival] {
-        guard let lane = lanes[subsystem] else { return [] }
-        lanes[subsystem]?.removeAll { _ in true }
-        return lane.urgent + lane.normal
+        defer { lanes[subsystem]?.messages = [] }
+        return lanes[subsystem]?.messages ?? []
     }
 
     package func loads(_ slots: [String: Int]) -> [String: SlotShares.Load] {
@@ -116,13 +102,12 @@ package struct Intake: Sendable {
 
     /// How long the oldest message of a subsystem has waited for a slot, here and in its queue.
     func longestWait(of subsystem: String, at now: ContinuousClock.Instant) -> Duration? {
-        guard let lane = lanes[subsystem] else { return nil }
-        return (lane.urgent + lane.normal).map { $0.delivered.duration(to: now) + ($0.queued ?? .zero) }.max()
+        lanes[subsystem]?.messages.map { $0.delivered.duration(to: now) + ($0.queued ?? .zero) }.max()
     }
 
     /// Since when the oldest delivery has waited although a slot is free for it; nil if there is none.
     package var claimableSince: ContinuousClock.Instant? {
-        lanes.values.filter { $0.free > 0 }.flatMap { [$0.picked.first, $0.urgent.first, $0.normal.first] }
+        lanes.values.filter { $0.free > 0 }.flatMap { [$0.picked.first, $0.messages.first] }
             .compactMap { $0?.delivered }.min()
     }
 
@@ -133,14 +118,14 @@ package struct Intake: Sendable {
     /// Removes and returns postponed deliveries that are due.
     mutating func due(at now: ContinuousClock.Instant) -> [Arrival] { postponed.due(at: now) }
 
-    var all: [Arrival] { lanes.values.flatMap { $0.picked + $0.urgent + $0.normal } + postponed.items }
+    var all: [Arrival] { lanes.values.flatMap { $0.picked + $0.messages } + postponed.items }
 
     /// - Returns: all waiting deliveries.
     package mutating func removeAll() -> [Arrival] {
         order.flatMap { lanes[$0]?.removeAll() ?? [] } + postponed.removeAll()
     }
 
-    /// Takes up to `limit` deliveries from lanes with free slots: picked and urgent ones first, then in order of arrival. Of several with
+    /// Takes up to `limit` deliveries from lanes with free slots: picked ones first, then in order of arrival. Of several with
     /// the same key it takes only the first, because a statement can name a row only once. The others wait for the next batch.
     package mutating func take(atMost limit: Int) -> [Arrival] {
         var batch: [Arrival] = []
@@ -152,20 +137,11 @@ package struct Intake: Sendable {
             Self.move(&lane.picked, to: &batch, atMost: min(lane.free, limit - start), &names)
             lane.free -= batch.count - start
             let room = min(lane.free, limit - batch.count)
-            // Counted over several batches, since slots mostly become free one at a time.
-            if !lane.normal.isEmpty, !lane.urgent.isEmpty { lane.normalCredit += min(room, lane.waiting) }
-            let reserved = min(lane.normal.count, room, lane.normalCredit / Self.normalShare)
-            lane.normalCredit -= reserved * Self.normalShare
-            let urgentRoom = room - reserved
             let before = batch.count
             names.reserveCapacity(before + min(room, lane.waiting))
-            Self.move(&lane.urgent, to: &batch, atMost: urgentRoom, &names)
-            Self.move(&lane.normal, to: &batch, atMost: room - (batch.count - before), &names)
-            // Room that normal jobs did not use.
-            Self.move(&lane.urgent, to: &batch, atMost: room - (batch.count - before), &names)
+            Self.move(&lane.messages, to: &batch, atMost: room, &names)
             lane.free -= batch.count - before
             if batch.count > before { lane.isTurnOfMessages = false }
-            if lane.normal.isEmpty { lane.normalCredit = 0 }
             lanes[name] = lane
         }
         return batch

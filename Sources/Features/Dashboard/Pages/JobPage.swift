@@ -99,7 +99,6 @@ extension DashboardPages {
             "<a href='\(address("/jobs", ["subject": $0, "exact": "true"]))'>\($0, max: 400)</a>"
         }
         func personal(_ value: HTML?) -> HTML? { value.map { settings.hides(record.type) ? .concealed : $0 } }
-        let priority = (record.isUrgent ? ["urgent"] : []) + (record.priority == 0 ? [] : [String(record.priority)])
         let replacement: HTML? = record.replacedBy.map {
             "<a href='\(address("/job", ["id": record.identity.subsystem + "/" + $0]))'>\($0, max: 400)</a>"
         }
@@ -107,7 +106,7 @@ extension DashboardPages {
             ("Type", "\(HTML.link(toType: record.type))"), ("Subject", personal(subject)),
             ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
             ("Worker", text(record.worker)),
-            ("Priority", text(priority.isEmpty ? nil : priority.joined(separator: ", "))),
+            ("Priority", text(record.priority == 0 ? nil : String(record.priority))),
             ("Group", personal(text(record.group?.name))), ("Replaced by", replacement),
             ("Run", record.run.map { HTML.link(toRun: $0) }),
             ("Backoff", text(record.backoff)),

@@ -181,10 +181,10 @@ extension DashboardPages {
 
     func rotateToken() async throws -> Action {
         try await requireAdmin()
-        let (token, secret, isUrgent) = (try await namedToken(), AccessSecret.random(), self["now"] == "yes")
-        let effect = "The old secret and its sign-ins end \(isUrgent ? "now" : "within an hour")."
+        let (token, secret, endsNow) = (try await namedToken(), AccessSecret.random(), self["now"] == "yes")
+        let effect = "The old secret and its sign-ins end \(endsNow ? "now" : "within an hour")."
         var action = Action(target: token.name, question: "Give this token a new secret? \(effect)") {
-            try await store.rotateToken(token.name, secret: secret, keeping: isUrgent ? .zero : .seconds(3_600))
+            try await store.rotateToken(token.name, secret: secret, keeping: endsNow ? .zero : .seconds(3_600))
                 ? "The token has a new secret. \(effect)" : nil
         }
         action.secret = secret

@@ -82,10 +82,10 @@ extension Features {
         }
         job.subject = user
         // Shares apply only within a priority, so one user could take all slots.
-        if caller.confinedUser != nil, job.priority > 0 || job.isUrgent {
+        if caller.confinedUser != nil, job.priority > 0 {
             throw Problem(
                 .forbidden, code: "not_for_users",
-                "a user's jobs cannot go before those of others; remove 'urgent', and use a 'priority' of at most 0")
+                "a user's jobs cannot go before those of others; use a 'priority' of at most 0")
         }
         func key(_ given: String) throws -> String {
             let key = caller.ownKey(given)

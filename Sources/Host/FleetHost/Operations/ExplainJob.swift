@@ -143,19 +143,16 @@ private struct JobFinder {
     private func waitingUnclaimed(explainsEmptyQueue: Bool) async throws -> [JobExplanation] {
         var explanations: [JobExplanation] = []
         for subsystem in try await namedSubsystems() {
-            for isUrgent in [true, false] {
-                let waiting =
-                    try await broker.queueStatus(JobExplainer.queueName(subsystem, isUrgent))?.messages ?? 0
-                // If the user named the subsystem, explain its queue even if it is empty: a worker may have the job.
-                guard waiting > 0 || named != nil && !isUrgent && explainsEmptyQueue else { continue }
-                let (cause, sentence) = try await explainer().queue(subsystem, isUrgent: isUrgent)
-                explanations.append(
-                    JobExplanation(
-                        job: "\(subsystem)/?", cause: cause,
-                        sentence:
-                            "No worker has claimed '\(key)' yet. If it was published, it can be in a queue. \(sentence)",
-                        timeline: []))
-            }
+            let waiting = try await broker.queueStatus(FleetBroker.jobsQueue(subsystem))?.messages ?? 0
+            // If the user named the subsystem, explain its queue even if it is empty: a worker may have the job.
+            guard waiting > 0 || named != nil && explainsEmptyQueue else { continue }
+            let (cause, sentence) = try await explainer().queue(subsystem)
+            explanations.append(
+                JobExplanation(
+                    job: "\(subsystem)/?", cause: cause,
+                    sentence:
+                        "No worker has claimed '\(key)' yet. If it was published, it can be in a queue. \(sentence)",
+                    timeline: []))
         }
         return explanations
     }

@@ -29,7 +29,7 @@ package struct ScheduleView: Codable, Sendable {
     package let priority: Int
     package let group, groupFailure: String?
     package let debounce, debounceMax: Int64?
-    package let urgent, paused: Bool
+    package let paused: Bool
     package let skipped, failures: Int
     /// The newest first.
     package let runs: [Run]
@@ -37,7 +37,7 @@ package struct ScheduleView: Codable, Sendable {
     package fileprivate(set) var skippedTicks: [Tick]?
 
     private enum CodingKeys: String, CodingKey {
-        case name, every, zone, overlap, type, state, backoff, fault, payload, subject, urgent, paused, skipped
+        case name, every, zone, overlap, type, state, backoff, fault, payload, subject, paused, skipped
         case priority, group, failures, runs
         case groupFailure = "group_failure"
         case debounce = "debounce_ms"
@@ -63,7 +63,7 @@ package struct ScheduleView: Codable, Sendable {
         (catchUp, overlap, state, nextAt) = (record.catchUp, record.overlap, record.state, record.nextAt)
         (deadline, backoff, attemptsMax) = (record.deadline?.milliseconds, record.backoff, record.attemptsMax)
         (fault, waitsFor, lastAt) = (record.fault, record.waitsFor, record.lastAt)
-        (urgent, paused, skipped) = (record.isUrgent, record.paused, record.skipped)
+        (paused, skipped) = (record.paused, record.skipped)
         let readable = context.hides(record.type) ? nil : record
         let isViewer = context.confinedUser != nil || !context.has(Grant("read", record.type))
         payload = readable.map { RawJSON(unchecked: isViewer ? CredentialHeaders.masking($0.payload) : $0.payload) }
@@ -89,7 +89,7 @@ package struct ScheduleView: Codable, Sendable {
             ("every", every), ("zone", zone),
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
             ("expires in", time(expiresIn)), ("deadline", time(deadline)),
-            ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff), ("urgent", urgent ? "yes" : nil),
+            ("attempts", attemptsMax.map { String($0) }), ("backoff", backoff),
             ("reply to", replyTo), ("correlation id", correlationID), ("subject", subject),
             ("priority", priority == 0 ? nil : String(priority)), ("group", group), ("group failure", groupFailure),
             ("debounce", time(debounce)), ("debounce max", time(debounceMax)),

@@ -109,7 +109,7 @@ package struct StatusView: Codable {
     private static func queues(of subsystems: [String], _ session: AMQPSession) async throws -> [Queue] {
         var queues: [Queue] = []
         let names =
-            subsystems.flatMap { [FleetBroker.jobsQueue($0), FleetBroker.urgentQueue($0)] } + [
+            subsystems.map(FleetBroker.jobsQueue) + [
                 FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue,
             ]
         let parked = subsystems.map(FleetBroker.parkedQueue)

@@ -66,7 +66,7 @@ def filter_failure(context, failure, case, response):
     if response.status_code == 422 and any(map(response.text.count, ("'limit'", "'for_ms' is missing", "before a job starts"))):
         return False
     # Priorities and groups need the mode fair, names count bytes, and some options depend on each other.
-    order_rules = "needs the mode fair", "the name of a group must be", "cannot be urgent", "at least its quiet time"
+    order_rules = "needs the mode fair", "the name of a group must be", "at least its quiet time"
     if response.status_code == 422 and any(map(response.text.count, order_rules)):
         return False
     # A job has one expiry, which must be after its delay.

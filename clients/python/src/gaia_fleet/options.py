@@ -16,7 +16,6 @@ class Options(TypedDict, total=False):
     subject: str
     run: str
     priority: int
-    urgent: bool
     group: str
     group_failure: Literal["block", "skip"]
     debounce: timedelta

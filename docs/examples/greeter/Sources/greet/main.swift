@@ -12,7 +12,7 @@ do {
         let handles = try await client.send(["Alan", "Grace"].map { (Greet(name: $0), "greet-\($0)") })
         for greeting in try await handles.values(within: .seconds(30)) { print(greeting.text) }
 
-        try await client.send(GreetClass(names: ["Edsger", "Barbara"]), key: "7b", options: JobOptions(isUrgent: true))
+        try await client.send(GreetClass(names: ["Edsger", "Barbara"]), key: "7b", options: JobOptions(attemptsMax: 3))
     }
 } catch {
     print("greet: \(error)")
