@@ -43,7 +43,6 @@ package enum MetricCatalogue {
             "Times that a server asked for a pause, and the whole fleet stopped calling its host.",
         "gaia_api_refused_addresses_total": "Connections that the address policy refused, by kind of address.",
         "gaia_api_file_bytes_total": "Bytes of response bodies that were written to files.",
-        "gaia_api_batches_total": "Batches that ended, by outcome.",
 
         // browser
         "gaia_browser_active": "Browser jobs that have a tab or wait for one.",

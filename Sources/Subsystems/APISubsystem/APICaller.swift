@@ -6,7 +6,7 @@ import Outbound
 import RootedFiles
 import Tracing
 
-/// Makes one HTTP call, for single requests and for batches.
+/// Makes one HTTP call.
 ///
 /// ```
 ///  slot (HostGate) ▶ breaker ▶ other workers' breakers ▶ the fleet's limits ▶ CurlMulti ▶ ResponseBody ▶ output
@@ -30,19 +30,12 @@ struct APICaller: Sendable {
     /// How many bytes to buffer if the file is slower than the server.
     private static let receiveWindow = 64 << 10
 
-    /// - Parameters:
-    ///   - key: the same for all attempts. It is sent as the idempotency key, and the name of the body's file is derived from it.
-    ///   - inlineBytesMax: the largest body that can be in the output.
-    ///   - onAdmitted: called when the limits have let a request through.
-    func call(
-        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext,
-        onAdmitted: @escaping @Sendable () -> Void = {}
-    ) async throws -> RequestOutput {
+    /// - Parameter key: the same for all attempts. It is sent as the idempotency key, and the name of the body's file is derived from it.
+    func call(_ parameters: RequestParameters, key: String, _ context: JobContext) async throws -> RequestOutput {
         let begin = ContinuousClock.now
         let result: Result<RequestOutput, any Error>
         do {
-            result = .success(
-                try await answered(parameters, key: key, inlineBytesMax: inlineBytesMax, context, onAdmitted))
+            result = .success(try await answered(parameters, key: key, context))
         } catch {
             result = .failure(error)
         }
@@ -53,11 +46,9 @@ struct APICaller: Sendable {
 
     /// The values that all hops of a call share.
     private struct Call {
-        let inlineBytesMax: Int
         let fileTarget: ResponseBody.FileTarget?
         let parameters: RequestParameters
         let context: JobContext
-        let onAdmitted: @Sendable () -> Void
     }
 
     /// The result of one hop.
@@ -69,12 +60,10 @@ struct APICaller: Sendable {
     /// Makes the call and follows its redirects. Each hop is a call to its own host, with that host's limits. Everything that a
     /// hop holds is released before the next one waits, so hosts that redirect to each other cannot cause a deadlock.
     private func answered(
-        _ parameters: RequestParameters, key: String, inlineBytesMax: Int, _ context: JobContext,
-        _ onAdmitted: @escaping @Sendable () -> Void
+        _ parameters: RequestParameters, key: String, _ context: JobContext
     ) async throws -> RequestOutput {
         let call = Call(
-            inlineBytesMax: inlineBytesMax, fileTarget: try fileTarget(parameters, key: key, context),
-            parameters: parameters, context: context, onAdmitted: onAdmitted)
+            fileTarget: try fileTarget(parameters, key: key, context), parameters: parameters, context: context)
         let request = try request(parameters, key: key, context)
         var trail: RedirectChain
         do throws(CurlError) { trail = try RedirectChain(request) } catch { throw JobFailure(error) }
@@ -137,7 +126,6 @@ struct APICaller: Sendable {
         // The permit comes first, because it costs nothing to return it.
         return try await context.limits.withPermit(limit, within: wait) {
             try await LimitBound.$waitDefault.withValue(wait) { try await Self.spend(of: limit, context.limits) }
-            call.onAdmitted()
             return try await exchange(trail, &spent, call, limit, &end)
         }
     }
@@ -180,7 +168,7 @@ struct APICaller: Sendable {
         // If no time is left, the request ends with a timeout as usual.
         request.timeout = max(request.timeout - spent, .milliseconds(1))
         let body = ResponseBody(
-            trail: trail, hasBody: request.method != "HEAD", inlineBytesMax: call.inlineBytesMax,
+            trail: trail, hasBody: request.method != "HEAD", inlineBytesMax: settings.responseBytesMax,
             fileTarget: call.fileTarget,
             expects: call.parameters.expects)
         // The head is masked too, so a redirect cannot take a secret to another host, a trace or the name of a limit.

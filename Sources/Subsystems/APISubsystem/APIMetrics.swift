@@ -32,8 +32,6 @@ final class APIMetrics: Sendable {
     private let refusedAddresses: [AddressKind: Counter]
     /// Bytes of response bodies written to files.
     private let fileBytes: Counter
-    /// Finished batches by outcome.
-    private let batches: [Bool: Counter]
 
     private let counted = Mutex(CurlStatistics())
 
@@ -76,7 +74,6 @@ final class APIMetrics: Sendable {
         retryAfters = counter("retry_after_total")
         refusedAddresses = each(AddressKind.allCases) { counter("refused_addresses_total", [("kind", $0.rawValue)]) }
         fileBytes = counter("file_bytes_total")
-        batches = each([true, false]) { counter("batches_total", [("outcome", $0 ? "succeeded" : "failed")]) }
     }
 
     func ended(_ result: Result<Void, any Error>, after duration: Duration) {
@@ -115,7 +112,6 @@ final class APIMetrics: Sendable {
     func retryAfterHonoured() { retryAfters.increment() }
     func addressRefused(_ kind: AddressKind) { refusedAddresses[kind]?.increment() }
     func wroteFile(_ bytes: Int64) { fileBytes.increment(by: bytes) }
-    func batchEnded(isSuccess: Bool) { batches[isSuccess]?.increment() }
 
     private static func errorClass(_ failure: JobFailure, _ error: any Error) -> ErrorClass {
         if error is LimitError { return .limit }

@@ -8,7 +8,6 @@ package struct APISettings: SettingGroup {
     package var responseBytesMax = 256 << 10
     /// The largest response body in a file, after decompression.
     package var fileBytesMax = 1 << 30
-    package var batchBytesMax = 512 << 10
     package var addresses = AddressPolicy.globalOnly
     package var caFile: String?
     package var breaker = BreakerRules()
@@ -27,9 +26,6 @@ package struct APISettings: SettingGroup {
         .number(
             "api.response_bytes", \.responseBytesMax, 0...16_777_216,
             "The largest response body in a result, after decompression."),
-        .number(
-            "api.batch_bytes", \.batchBytesMax, 0...16_777_216,
-            "The maximum total size of all response bodies in the result of a batch."),
         .value(
             "api.allow", \.addresses, .list, example: "[127.0.0.1, 10.1.0.0/16]",
             "Addresses, ranges and host names that calls can reach although they are not public (docs/security.md)."

@@ -10,11 +10,11 @@ import RootedFiles
 /// Jobs that make HTTP calls. It has their parameters and handlers. The worker takes care of queues, claims and retries.
 ///
 /// ```
-///  api.request.v1 ─┐              ┌─ HostGate       limits on concurrent calls, in total and per host
-///  api.batch.v1 ───┴▶ APICaller ──┼─ BreakerTable   circuit breakers: no calls to hosts that fail
-///                                 ├─ JobLimits      limits that the whole fleet shares
-///                                 ├─ CurlMulti      one thread, pooled connections, AddressPolicy at each connect
-///                                 └─ ResponseBody   into the result, or into a file
+///                                 ┌─ HostGate       limits on concurrent calls, in total and per host
+///  api.request.v1 ──▶ APICaller ──┼─ BreakerTable   circuit breakers: no calls to hosts that fail
+///                      │          ├─ JobLimits      limits that the whole fleet shares
+///                      │          ├─ CurlMulti      one thread, pooled connections, AddressPolicy at each connect
+///                      │          └─ ResponseBody   into the result, or into a file
 ///                      └─ error or unexpected status ──▶ JobFailure, by kind
 /// ```
 ///
@@ -42,7 +42,7 @@ package struct APISubsystem: Subsystem {
     }
 
     /// The job types of this subsystem.
-    package var definitions: [JobDefinition] { [request, batch] }
+    package var definitions: [JobDefinition] { [request] }
 
     /// The current state, for `gaia status` and the like.
     package var status: APIStatus {
@@ -70,7 +70,7 @@ package struct APISubsystem: Subsystem {
     /// Makes one call for the handler of another subsystem.
     package func call(_ parameters: RequestParameters, key: String, _ context: JobContext) async throws -> RequestOutput
     {
-        try await caller.call(parameters, key: key, inlineBytesMax: caller.settings.responseBytesMax, context)
+        try await caller.call(parameters, key: key, context)
     }
 
     package var request: JobDefinition {
@@ -78,16 +78,6 @@ package struct APISubsystem: Subsystem {
             RequestParameters.self, summary: "makes one HTTP call; the response is the output",
             timeout: .milliseconds(RequestParameters.timeoutMillisecondsMax + 5_000)
         ) { try await call($0, key: $1.idempotencyKey, $1) }
-    }
-
-    private var batch: JobDefinition {
-        JobDefinition(
-            BatchParameters.self,
-            summary: "makes many HTTP calls, several at a time; the output has the result of each",
-            timeout: BatchParameters.timeout
-        ) { [caller] (parameters: BatchParameters, context: JobContext) -> BatchOutput in
-            try await BatchRun(parameters, caller, context).run()
-        }
     }
 }
 

@@ -7,7 +7,7 @@ import RootedFiles
 package struct RequestOutput: Codable, Sendable {
     package let status: Int
     /// Names are in lower case. Several headers with the same name are joined with commas.
-    package internal(set) var headers: [String: String]
+    package let headers: [String: String]
     /// The body, if it is UTF-8 text.
     package let body: String?
     /// The body in Base64, if it is not UTF-8 text.

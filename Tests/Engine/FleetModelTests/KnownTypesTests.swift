@@ -4,7 +4,7 @@ import Testing
 @Suite("Known types")
 struct KnownTypesTests {
     private static let known = KnownTypes(
-        subsystems: ["hello"], types: ["api.batch.v1", "api.request.v1", "gaia.noop.v1"])
+        subsystems: ["hello"], types: ["api.upload.v1", "api.request.v1", "gaia.noop.v1"])
 
     @Test(
         "Known types are accepted, and so is any type of a subsystem without known types",
@@ -20,7 +20,7 @@ struct KnownTypesTests {
             ("gaya.noop.v1", "no queue takes 'gaya.noop.v1': there is no subsystem 'gaya'. Did you mean gaia.noop.v1?"),
             ("api.reqest.v1", "no worker has a handler for 'api.reqest.v1'. Did you mean api.request.v1?"),
             ("api.request.v2", "no worker has a handler for 'api.request.v2'. Did you mean api.request.v1?"),
-            ("api.bach.v1", "no worker has a handler for 'api.bach.v1'. Did you mean api.batch.v1?"),
+            ("api.uplod.v1", "no worker has a handler for 'api.uplod.v1'. Did you mean api.upload.v1?"),
             (
                 "ap.request.v1",
                 "no queue takes 'ap.request.v1': there is no subsystem 'ap'. Did you mean api.request.v1?"

@@ -17,7 +17,6 @@ struct SecretTests {
         ("api.request.v1", #"{"url":"http://HOST/echo",HEADER}"#, "Bearer \(stars)"),
         ("api.request.v1", #"{"url":"http://HOST/echo",HEADER,"expected_status":[201]}"#, "Bearer \(stars)"),
         ("api.request.v1", #"{"url":"http://HOST/echo",HEADER,"file":"data:call","response":"file"}"#, "succeeded"),
-        ("api.batch.v1", #"{"calls":[{"url":"http://HOST/echo",HEADER}]}"#, "Bearer \(stars)"),
         ("api.request.v1", #"{"url":"http://OTHER/echo",HEADER}"#, "secret.not-allowed"),
         ("api.request.v1", #"{"url":"http://HOST/echo","secrets":{"A":"{tokem}"}}"#, "secret.unknown"),
         ("network.download.v1", #"{"url":"http://HOST/echo",HEADER,"path":"data:download"}"#, "succeeded"),

@@ -40,13 +40,13 @@ func definition(_ type: JobType) async throws -> JobDefinition {
 }
 
 func context(
-    _ type: JobType = RequestParameters.type, key: String = "order-17", token: Int64 = 1, traceparent: String? = nil,
-    limits: any JobLimits = InMemoryLimits(), confirm: @escaping @Sendable () async throws -> Void = {},
-    report: @escaping @Sendable (JobProgress) -> Void = { _ in }
+    key: String = "order-17", token: Int64 = 1, traceparent: String? = nil,
+    limits: any JobLimits = InMemoryLimits(), confirm: @escaping @Sendable () async throws -> Void = {}
 ) -> JobContext {
     JobContext(
-        type: type, key: key, attempt: 1, token: token, subject: nil, traceparent: traceparent, limits: limits,
-        confirm: confirm, report: report)
+        type: RequestParameters.type, key: key, attempt: 1, token: token, subject: nil, traceparent: traceparent,
+        limits: limits,
+        confirm: confirm, report: { _ in })
 }
 
 extension APISubsystem {
