@@ -218,7 +218,8 @@ let package = Package(
         drivers.system("CPostgres", "libpq", "libpq-dev"),
         drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
         drivers.system("CCrypto", "libcrypto", "libssl-dev"),
-        drivers.c("CFiles", links: ["expat"]),
+        drivers.system("CLibXML", "libxml-2.0", "libxml2-dev"),
+        drivers.c("CFiles"),
         drivers.c("CLinux"),
         drivers.library("Digests", ["CCrypto"]),
         drivers.library("DurationText"),
@@ -318,7 +319,7 @@ let package = Package(
             ],
             isTestable: true),
         subsystems.library(
-            "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CFiles", metrics], isTestable: true),
+            "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CLibXML", metrics], isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
             ["FleetModel", "NetworkClient", "CurlClient", "Outbound", "RootedFiles", "AddressPolicy", metrics],
@@ -352,8 +353,8 @@ let package = Package(
         subsystems.tests(
             "FileSubsystemTests",
             [
-                "FileSubsystem", "RootedFiles", "FleetModel", "FleetStack", "file-work", "TestSupport", metrics,
-                metricsTestKit,
+                "FileSubsystem", "CLibXML", "RootedFiles", "FleetModel", "FleetStack", "file-work", "TestSupport",
+                metrics, metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
             "NetworkSubsystemTests",
@@ -546,8 +547,8 @@ let package = Package(
                 "NetworkClient", "RootedFiles", "FleetModel", "SystemThreads", "CFloors",
             ]),
         .target(
-            name: "CFloors", path: "Tests/Support/CFloors",
-            linkerSettings: [.linkedLibrary("crypto"), .linkedLibrary("expat")]),
+            name: "CFloors", dependencies: ["CLibXML"], path: "Tests/Support/CFloors",
+            linkerSettings: [.linkedLibrary("crypto")]),
         // Writes files, to be killed or to have its memory measured.
         support.program("file-work", in: "FileWorkService", ["LoadGenerators", "RootedFiles"]),
         // Programs that misbehave.

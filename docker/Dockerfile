@@ -11,7 +11,7 @@ ARG DEBIAN=13.2-slim
 FROM docker.io/library/swift:${SWIFT} AS build
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-      librabbitmq-dev libpq-dev libcurl4-openssl-dev libssl-dev zlib1g-dev libexpat1-dev pkg-config \
+      librabbitmq-dev libpq-dev libcurl4-openssl-dev libssl-dev zlib1g-dev libxml2-dev pkg-config \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /build
 
@@ -35,7 +35,7 @@ FROM docker.io/library/debian:${DEBIAN} AS gaia
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get upgrade --yes \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-      ca-certificates haproxy libcurl4t64 libexpat1 libpq5 libqrencode4 librabbitmq4 libssl3t64 libstdc++6 tini zlib1g \
+      ca-certificates haproxy libcurl4t64 libpq5 libqrencode4 librabbitmq4 libssl3t64 libstdc++6 libxml2 tini zlib1g \
  && rm -rf /var/lib/apt/lists/*
 # A fixed user id, so that you can set the owner of mounted files. File jobs use /srv/files. A new volume there belongs to this
 # user, because the directory does.

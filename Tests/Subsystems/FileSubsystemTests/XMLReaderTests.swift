@@ -1,3 +1,4 @@
+import CLibXML
 import FileSubsystem
 import FleetStack
 import Foundation
@@ -132,6 +133,26 @@ struct XMLReaderTests {
     }
 
     @Test(
+        "Feeds in other encodings parse, wherever the pieces end",
+        arguments: [
+            ("windows-1251", [0xCC, 0xE8, 0xF0, 0x20, 0xB9], "Мир №"),
+            ("Shift_JIS", [0x93, 0xFA, 0x96, 0x7B, 0x95, 0x5C, 0x7E, 0x87, 0x40], "日本表~①"),
+            // Each byte becomes three.
+            ("shift_jis", [0xB1], "ｱ"),
+        ] as [(String, [UInt8], String)])
+    func feeds(_ encoding: String, _ bytes: [UInt8], _ text: String) throws {
+        let head = Array("<?xml version='1.0' encoding='\(encoding)'?><rss><title>".utf8)
+        for (pieces, count) in [(1, 2), (7, 100), (1 << 20, 1), (1 << 20, 50_000)] {
+            let feed = head + repeatElement(bytes, count: count).joined() + Array("</title></rss>".utf8)
+            let found = try Self.read("/rss/title", in: feed, pieces: pieces).findings.map(\.text)
+            #expect(found == [String(repeating: text, count: count)])
+        }
+        // 0x98 is no character in windows-1251, and only half of one in Shift_JIS.
+        let broken = head + [0x98] + Array("</title></rss>".utf8)
+        #expect(try flaw { _ = try Self.read("/rss", in: broken) } == .malformed)
+    }
+
+    @Test(
         "Invalid XML is refused",
         arguments: [
             "", "text", "<a>", "<a></b>", "<a><b></a></b>", "<a/><b/>", "<a b=1/>", "<a b='1' b='2'/>", "<a>&none;</a>",
@@ -172,6 +193,7 @@ struct XMLReaderTests {
             Array((String(repeating: "<a>", count: count) + String(repeating: "</a>", count: count)).utf8)
         }
         #expect(try Self.read("/a", in: deep(100)).matches == 1)
+        #expect(try Self.read("/a", in: deep(10_000), depthMax: 10_000).matches == 1)
         #expect(try flaw { _ = try Self.read("/a", in: deep(101)) } == .tooDeep)
         #expect(try flaw { _ = try Self.read("/a", in: deep(1_000_000)) } == .tooDeep)
     }
@@ -185,6 +207,52 @@ struct XMLReaderTests {
         #expect(try flaw { _ = try Self.read("/b", in: tag, parserBytesMax: 2 << 20) } == .refused)
         let doctype = "<!DOCTYPE a [" + (0..<20_000).map { "<!ELEMENT e\($0) ANY>" }.joined() + "]><a/>"
         #expect(try flaw { _ = try Self.read("/b", in: Array(doctype.utf8)) } == .refused)
+    }
+
+    @Test("Documents that would keep the parser busy for hours are refused")
+    func time() throws {
+        func many(_ count: Int, _ part: (Int) -> String) -> String { (0..<count).map(part).joined() }
+        for text in [
+            "<a\(many(100_000) { " a\($0)=''" })/>",
+            "<!DOCTYPE a [<!ATTLIST a\(many(3_000) { " a\($0) CDATA ''" })>]><a>\(many(10_000) { _ in "<a/>" })</a>",
+            "<a\(many(1_001) { " xmlns:p\($0)='u'" })/>",
+        ] {
+            #expect(try flaw { _ = try Self.texts("/b", in: text) } == .refused, "\(text.prefix(40))")
+        }
+    }
+
+    @Test(
+        "Text and CDATA sections can be larger than the parser's memory", arguments: [("", ""), ("<![CDATA[", "]]>")])
+    func longText(_ opening: String, _ closing: String) throws {
+        let document = Array("<a>\(opening)\(String(repeating: "ä ", count: 1 << 20))\(closing)<b/></a>".utf8)
+        #expect(try Self.read("//b", in: document, parserBytesMax: 1 << 20).matches == 1)
+    }
+
+    @Test(
+        "Line endings, references and defaults of attributes are read as XML defines them",
+        arguments: [
+            ("/a", "<a>1\r\n<![CDATA[2\r\n3\r]]><![CDATA[\n]]></a>", "1\n2\n3\n\n"),
+            ("/a/@b", "<a b='x&amp;y&#38;z'/>", "x&y&z"),
+            ("/a/@b", "<!DOCTYPE a [<!-- it's ]> --><!ATTLIST a b (c|d) 'c'>]><a/>", "c"),
+        ])
+    func normalized(_ path: String, _ text: String, _ expected: String) throws {
+        for pieces in [1, 64 << 10] {
+            #expect(try Self.texts(path, in: text, pieces: pieces) == [expected], "\(pieces)")
+        }
+    }
+
+    @Test("A line ending can span two parts of a long CDATA section")
+    func lineEndings() throws {
+        let text = "<a><![CDATA[\(String(repeating: "x\r\nyy\r\n", count: 900))]]></a>"
+        #expect(try Self.texts("/a", in: text) == [String(repeating: "x\nyy\n", count: 900)])
+    }
+
+    @Test(
+        "libxml2 cannot match these paths while it streams, which is why XMLSelection exists",
+        arguments: ["/a/b[2]", "//b[@id='7']", "/a/text()", "//*:b"])
+    func patterns(_ path: String) throws {
+        _ = try XPath(path)
+        #expect(xmlPatterncompile(path, nil, Int32(XML_PATTERN_XPATH.rawValue), nil) == nil)
     }
 
     @Test("The matches have a size limit")

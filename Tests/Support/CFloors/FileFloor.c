@@ -6,7 +6,7 @@
 
 #include <dirent.h>
 #include <errno.h>
-#include <expat.h>
+#include <libxml/parser.h>
 #include <fcntl.h>
 #include <openssl/evp.h>
 #include <pthread.h>
@@ -166,15 +166,16 @@ int64_t gaia_floor_copy(const char *path, const char *target) {
 int64_t gaia_floor_xml(const char *path) {
     int64_t begin = now();
     int file = open(path, O_RDONLY | O_CLOEXEC);
-    XML_Parser parser = XML_ParserCreate(NULL);
+    xmlSAXHandler handlers = {.initialized = XML_SAX2_MAGIC};
+    xmlParserCtxtPtr parser = xmlCreatePushParserCtxt(&handlers, NULL, NULL, 0, NULL);
     bool good = file >= 0 && parser != NULL;
     while (good) {
-        void *piece = XML_GetBuffer(parser, PIECE);
-        ssize_t got = piece == NULL ? -1 : read(file, piece, PIECE);
-        good = got >= 0 && XML_ParseBuffer(parser, (int)got, got == 0) == XML_STATUS_OK;
+        char piece[64 << 10];
+        ssize_t got = read(file, piece, sizeof piece);
+        good = got >= 0 && xmlParseChunk(parser, piece, (int)got, got == 0) == 0;
         if (got <= 0) break;
     }
-    if (parser != NULL) XML_ParserFree(parser);
+    xmlFreeParserCtxt(parser);
     if (file >= 0) close(file);
     return good ? now() - begin : -1;
 }

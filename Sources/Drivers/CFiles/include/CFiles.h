@@ -3,7 +3,6 @@
 #ifndef CFILES_H
 #define CFILES_H
 
-#include "Expat.h"
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

@@ -6,7 +6,7 @@
 /// ```
 ///  pieces ─▶ JSONScanner (grammar, depth) ──events──▶ JSONSelection (the value at a JSONPointer)
 ///         ─▶ JSONLines   (one document per line) ───▶ the same for each line
-///         ─▶ XMLReader   (Expat; no entities) ──────▶ XMLSelection (what an XPath matches)
+///         ─▶ XMLReader   (libxml2; no entities) ────▶ XMLSelection (what an XPath matches)
 /// ```
 ///
 /// Documents are not trusted. Nesting, names, tags and selections have limits, and entities are refused. Numbers are never

@@ -1,13 +1,14 @@
-import CFiles
+internal import CLibXML
 
 /// Finds what an XPath matches in an XML document.
 ///
-/// It uses Expat, which is small, reads documents in pieces, and is maintained by every distribution. Expat keeps every name
-/// that it reads, and a document can have a million of them, so its allocator has a limit. A document type declaration is
-/// skipped, because real documents have them. If it declares an entity, the document is refused. So there is nothing to
-/// expand, and no other file is ever opened.
+/// libxml2 parses the document in pieces, in any encoding that the system knows. ``XMLSelection`` does the matching, because
+/// libxml2's XPath needs the whole document in memory, and its streaming patterns have no predicates.
+///
+/// A document type declaration is skipped, because real documents have them. If it declares an entity, the document is refused.
+/// So there is nothing to expand, and no other file is ever opened.
 package struct XMLReader: ~Copyable, @unchecked Sendable {
-    // Sendable: only this reader uses the engine, and Expat can be used from any thread.
+    // Sendable: only this reader uses the engine, and a parser of libxml2 can move between threads.
 
     /// Limits and options.
     package struct Bounds: Sendable, Hashable {
@@ -21,7 +22,7 @@ package struct XMLReader: ~Copyable, @unchecked Sendable {
         package var wantsMarkup: Bool
         /// Whether to read to the end of the document, to check it and to count all matches.
         package var readsToEnd: Bool
-        /// The memory limit of Expat, in bytes. A single tag must fit in it too.
+        /// The memory limit of the parser, in bytes. A single tag must fit in it too.
         package var parserBytesMax: Int
 
         package init(
@@ -37,9 +38,6 @@ package struct XMLReader: ~Copyable, @unchecked Sendable {
             self.parserBytesMax = parserBytesMax
         }
     }
-
-    /// Real document type declarations have a few kilobytes.
-    static let doctypeBytesMax = 64 << 10
 
     private let engine: Engine
 
@@ -64,77 +62,223 @@ package struct XMLReader: ~Copyable, @unchecked Sendable {
     }
 }
 
-/// Receives the callbacks of Expat. A class, because its address must not change when the reader is moved.
+/// Receives the callbacks of libxml2. A class, because its address must not change when the reader is moved.
 private final class Engine {
+    /// Real document type declarations have a few kilobytes.
+    private static let doctypeBytesMax = 64 << 10
+    // libxml2 compares each attribute of a tag with all others, including those that the document type gives a default. For each
+    // name it searches all namespaces. Without these limits, one piece of a document could keep a thread busy for hours.
+    private static let attributesMax = 10_000
+    private static let defaultsMax = 128
+    private static let namespacesMax = 1_000
+    /// About how much memory libxml2 needs to remember a name, besides its letters.
+    private static let nameBytes = 48
+
+    private static let setUp: Void = {
+        xmlInitParser()
+        // Feeds that declare Shift_JIS use Microsoft's superset, as browsers assume. In the strict one, `~` is an overline.
+        xmlAddEncodingAlias("CP932", "Shift_JIS")
+    }()
+
     var selection: XMLSelection
     private(set) var isSatisfied = false
     private(set) var bytes: Int64 = 0
     private var failure: DocumentError?
+    private var defaults = 0
+    private var isAfterCarriageReturn = false
     private let bounds: XMLReader.Bounds
-    // Nil only within the initializer, which needs `self` to create it.
-    private var parser: OpaquePointer?
+    private let parser: xmlParserCtxtPtr
 
     init(_ path: XPath, _ bounds: XMLReader.Bounds) throws(DocumentError) {
+        Self.setUp
+        var handlers = Self.handlers()
+        guard let parser = xmlCreatePushParserCtxt(&handlers, nil, nil, 0, nil) else {
+            throw DocumentError(.refused, "not enough memory for an XML parser")
+        }
+        self.parser = parser
         self.bounds = bounds
         selection = XMLSelection(path, bounds)
-        let handlers = gaia_xml_handlers(
-            start: { user, name, attributes in
-                Engine.of(user).tell { (selection) throws(DocumentError) in try selection.start(name, attributes) }
-            },
-            end: { user, name in
-                Engine.of(user).tell { (selection) throws(DocumentError) in try selection.end(name) }
-            },
-            text: { user, bytes, count in
-                Engine.of(user).tell { (selection) throws(DocumentError) in
-                    try selection.text(UnsafeRawBufferPointer(start: bytes, count: count))
-                }
-            },
-            other: { user in Engine.of(user).tell { $0.endText() } })
-        // Unretained: `deinit` closes the parser, and it only calls back during `gaia_xml_feed`.
-        parser = gaia_xml_open(
-            handlers, Unmanaged.passUnretained(self).toOpaque(), bounds.parserBytesMax, XMLReader.doctypeBytesMax)
-        if parser == nil { throw DocumentError(.refused, "not enough memory for an XML parser") }
+        // Without NOENT, `&amp;` stays escaped in attributes. No handler looks up entities, so only the predefined ones exist.
+        xmlCtxtUseOptions(parser, Int32(XML_PARSE_NOENT.rawValue | XML_PARSE_NONET.rawValue))
+        // Unretained: `deinit` frees the parser, and it only calls back during `parse`.
+        parser.pointee.userData = Unmanaged.passUnretained(self).toOpaque()
     }
 
-    deinit { if let parser { gaia_xml_close(parser) } }
-
-    private static func of(_ user: UnsafeMutableRawPointer) -> Engine {
-        Unmanaged<Engine>.fromOpaque(user).takeUnretainedValue()
+    deinit {
+        // libxml2 creates a document only to store the declaration of an entity.
+        xmlFreeDoc(parser.pointee.myDoc)
+        xmlFreeParserCtxt(parser)
     }
 
-    private func tell(_ body: (inout XMLSelection) throws(DocumentError) -> Void) {
-        do throws(DocumentError) {
-            try body(&selection)
-            isSatisfied = selection.isSatisfied
-        } catch {
-            failure = error
-        }
-        if let parser, isSatisfied || failure != nil { gaia_xml_stop(parser) }
-    }
+    // MARK: Feeding the parser
 
     func parse(_ piece: UnsafeRawBufferPointer, isLast: Bool) throws(DocumentError) {
-        guard let parser else { preconditionFailure("an XML reader without a parser") }
         bytes += Int64(piece.count)
-        switch gaia_xml_feed(parser, piece.baseAddress, piece.count, isLast) {
-        case GAIA_XML_OK: return
-        case GAIA_XML_STOPPED:
-            if let failure { throw failure }
-        case GAIA_XML_ENTITY:
+        clibxml_silence()
+        var rest = piece[...]
+        while !rest.isEmpty, !isDone {
+            // libxml2 searches all unparsed bytes again in each call. So slices are small, unless it waits for the end of a long tag.
+            let slice = rest.prefix(min(max(unparsed.count, 4 << 10), 64 << 10))
+            rest = rest.dropFirst(slice.count)
+            push(UnsafeRawBufferPointer(rebasing: slice))
+            // One call converts only a part of the input, and passes on only 300 bytes of an unfinished CDATA section.
+            var before: (Int, Int)
+            repeat {
+                before = (unparsed.count, unconverted)
+                if unconverted > 0 || parser.pointee.instate == XML_PARSER_CDATA_SECTION { push(nil) }
+            } while !isDone && before != (unparsed.count, unconverted)
+            if !isDone { try checkLimits() }
+        }
+        if isLast { push(nil, isLast: true) }
+        if let failure { throw failure }
+    }
+
+    private var isDone: Bool { isSatisfied || failure != nil }
+
+    /// What the parser holds until it sees the end of a tag, a comment or a declaration.
+    private var unparsed: UnsafeBufferPointer<UInt8> {
+        guard let input = parser.pointee.input?.pointee, let start = input.cur, let end = input.end else {
+            return UnsafeBufferPointer(start: nil, count: 0)
+        }
+        return UnsafeBufferPointer(start: start, count: end - start)
+    }
+
+    /// The number of bytes that are not yet converted to UTF-8.
+    private var unconverted: Int { xmlBufUse(parser.pointee.input?.pointee.buf?.pointee.raw) }
+
+    private func push(_ slice: UnsafeRawBufferPointer?, isLast: Bool = false) {
+        // Old versions overlook a comment in the document type if `<!--` spans two slices, unless they search from the start.
+        if LIBXML_VERSION < 21100, parser.pointee.instate == XML_PARSER_DTD { parser.pointee.checkIndex = 0 }
+        let start = slice?.baseAddress?.assumingMemoryBound(to: CChar.self)
+        let code = xmlParseChunk(parser, start, Int32(slice?.count ?? 0), isLast ? 1 : 0)
+        // All other errors have reached their handler.
+        if code != 0, !isDone {
+            failure = DocumentError(.malformed, "the document is not valid XML: it has bytes that its encoding lacks")
+        }
+    }
+
+    private func checkLimits() throws(DocumentError) {
+        let (state, names) = (parser.pointee.instate, parser.pointee.dict)
+        if state == XML_PARSER_DTD, unparsed.count > Self.doctypeBytesMax {
             throw DocumentError(
-                .refused,
-                "the document declares or uses its own entities, which are not supported; replace them with their text")
-        case GAIA_XML_DOCTYPE:
-            throw DocumentError(
-                .refused,
-                "the document type declaration is longer than \(XMLReader.doctypeBytesMax) bytes; remove it")
-        case GAIA_XML_MEMORY:
+                .refused, "the document type declaration is longer than \(Self.doctypeBytesMax) bytes; remove it")
+        }
+        let nameBytes = xmlDictGetUsage(names) + Int(xmlDictSize(names)) * Self.nameBytes
+        if nameBytes + unparsed.count + unconverted > bounds.parserBytesMax {
             throw DocumentError(
                 .refused,
                 "the parser needs more than \(bounds.parserBytesMax) bytes for the document's names or for one tag; split the "
                     + "document, or shorten the tag")
-        default:
-            let words = String(cString: gaia_xml_error(parser))
-            throw DocumentError(.malformed, "the document is not valid XML: \(words) in line \(gaia_xml_line(parser))")
         }
+        guard state == XML_PARSER_START_TAG else { return }
+        var (tag, attributes) = (unparsed[...], 0)
+        while let quote = tag.firstIndex(where: { $0 == UInt8(ascii: "'") || $0 == UInt8(ascii: "\"") }) {
+            attributes += 1
+            tag = tag[(quote + 1)...].drop { [mark = tag[quote]] in $0 != mark }.dropFirst()
+        }
+        try Self.check(attributes, atMost: Self.attributesMax, "attributes in a tag")
+    }
+
+    private static func check(_ count: Int, atMost limit: Int, _ what: String) throws(DocumentError) {
+        if count > limit { throw DocumentError(.refused, "the document has more than \(limit) \(what)") }
+    }
+
+    // MARK: Callbacks
+
+    private static func handlers() -> xmlSAXHandler {
+        var handlers = xmlSAXHandler()
+        handlers.initialized = XML_SAX2_MAGIC
+        handlers.startElementNs = { user, name, prefix, _, namespaceCount, namespaces, count, _, attributes in
+            let tag = XMLTag(
+                name: XMLName(prefix: prefix, local: name),
+                namespaceFields: UnsafeBufferPointer(start: namespaces, count: 2 * Int(namespaceCount)),
+                attributeFields: UnsafeBufferPointer(start: attributes, count: 5 * Int(count)))
+            Engine.tell(user, stopsIfDone: true) { (engine) throws(DocumentError) in try engine.start(tag) }
+        }
+        handlers.endElementNs = { user, name, prefix, _ in
+            Engine.tell(user) { (engine) throws(DocumentError) in
+                try engine.selection.end(XMLName(prefix: prefix, local: name))
+            }
+        }
+        handlers.characters = { user, bytes, count in
+            Engine.tell(user) { (engine) throws(DocumentError) in
+                try engine.selection.text(UnsafeBufferPointer(start: bytes, count: Int(count)))
+            }
+        }
+        handlers.ignorableWhitespace = handlers.characters
+        handlers.cdataBlock = { user, bytes, count in
+            Engine.tell(user) { (engine) throws(DocumentError) in
+                try engine.cdata(UnsafeBufferPointer(start: bytes, count: Int(count)))
+            }
+        }
+        handlers.comment = { user, _ in Engine.tell(user) { $0.selection.endText() } }
+        handlers.processingInstruction = { user, _, _ in Engine.tell(user) { $0.selection.endText() } }
+        handlers.entityDecl = { user, _, _, _, _, _ in Engine.tell(user) { $0.refuseEntity() } }
+        handlers.unparsedEntityDecl = { user, _, _, _, _ in Engine.tell(user) { $0.refuseEntity() } }
+        handlers.attributeDecl = { user, _, _, _, _, value, choices in
+            xmlFreeEnumeration(choices)
+            Engine.tell(user) { (engine) throws(DocumentError) in
+                if value != nil { engine.defaults += 1 }
+                try Engine.check(engine.defaults, atMost: Engine.defaultsMax, "defaults for attributes")
+            }
+        }
+        handlers.serror = { user, error in
+            if let error { Engine.tell(user) { $0.report(error.pointee) } }
+        }
+        return handlers
+    }
+
+    /// Runs `body` unless the reader is done.
+    ///
+    /// - Parameter stopsIfDone: stopping frees the parser's input, which it still reads after some callbacks. So it is stopped only
+    ///   at a start tag.
+    private static func tell(
+        _ user: UnsafeMutableRawPointer?, stopsIfDone: Bool = false, _ body: (Engine) throws(DocumentError) -> Void
+    ) {
+        guard let user else { return }
+        let engine = Unmanaged<Engine>.fromOpaque(user).takeUnretainedValue()
+        guard !engine.isDone else { return stopsIfDone ? xmlStopParser(engine.parser) : () }
+        do throws(DocumentError) {
+            try body(engine)
+            engine.isSatisfied = engine.selection.isSatisfied
+        } catch {
+            engine.failure = error
+        }
+    }
+
+    private func start(_ tag: XMLTag) throws(DocumentError) {
+        try Self.check(tag.attributes.count, atMost: Self.attributesMax, "attributes in a tag")
+        try Self.check(Int(parser.pointee.nsNr) / 2, atMost: Self.namespacesMax, "namespaces at once")
+        try selection.start(tag)
+    }
+
+    /// XML turns each line ending into a line feed. When libxml2 reads in pieces, it omits that in CDATA sections.
+    private func cdata(_ bytes: UnsafeBufferPointer<UInt8>) throws(DocumentError) {
+        guard selection.wantsText else { return isAfterCarriageReturn = false }
+        var text: [UInt8] = []
+        for byte in bytes {
+            if byte != 0x0A || !isAfterCarriageReturn { text.append(byte == 0x0D ? 0x0A : byte) }
+            isAfterCarriageReturn = byte == 0x0D
+        }
+        // The bytes are in the parser's input, and `]]>` follows the last ones of a section.
+        if unparsed.dropFirst(bytes.count).starts(with: "]]>".utf8) { isAfterCarriageReturn = false }
+        try selection.text(text)
+    }
+
+    private func refuseEntity() {
+        failure = DocumentError(
+            .refused,
+            "the document declares or uses its own entities, which are not supported; replace them with their text")
+    }
+
+    /// Errors that are not fatal are about namespaces and validity, which do not matter here.
+    private func report(_ error: xmlError) {
+        if error.code == XML_WAR_UNDECLARED_ENTITY.rawValue { return refuseEntity() }
+        guard error.level == XML_ERR_FATAL else { return }
+        // libxml2 calls a missing end "extra content" too.
+        let isCut = error.code == XML_ERR_DOCUMENT_END.rawValue && parser.pointee.instate != XML_PARSER_EPILOG
+        let message = error.message.map { String(cString: $0) } ?? "unknown error"
+        let words = isCut ? "it ends too early" : message.prefix(200).prefix { !$0.isNewline }
+        failure = DocumentError(.malformed, "the document is not valid XML: \(words) in line \(error.line)")
     }
 }

@@ -41,7 +41,7 @@ struct XMLSelection {
     private var open: [Open] = []
     private var results: [XMLFinding?] = []
     private var bytesKept = 0
-    /// Whether a selected text node has begun. Expat delivers it in pieces.
+    /// Whether a selected text node has begun. The parser delivers it in pieces.
     private var isInText = false
     /// The number of matches, including the skipped ones.
     private(set) var matches = 0
@@ -57,9 +57,10 @@ struct XMLSelection {
     var isSatisfied: Bool { isFull && !bounds.readsToEnd && open.isEmpty }
     var findings: [XMLFinding] { results.compactMap { $0 } }
 
-    mutating func start(
-        _ name: UnsafePointer<CChar>, _ attributes: UnsafePointer<UnsafePointer<CChar>?>
-    ) throws(DocumentError) {
+    /// Whether text at this position is selected.
+    var wantsText: Bool { !open.isEmpty || frames[frames.count - 1].textName != nil }
+
+    mutating func start(_ tag: XMLTag) throws(DocumentError) {
         guard frames.count <= bounds.depthMax else {
             throw DocumentError(.tooDeep, "the document is nested more than \(bounds.depthMax) levels deep")
         }
@@ -72,23 +73,23 @@ struct XMLSelection {
             let index = left.trailingZeroBitCount
             left &= left - 1
             if path.steps[index].isDescendant { steps |= 1 << UInt64(index) }
-            guard passes(path.steps[index], parent, name, attributes) else { continue }
+            guard passes(path.steps[index], parent, tag) else { continue }
             if index + 1 == path.steps.count { isMatch = true } else { steps |= 1 << UInt64(index + 1) }
         }
         // If no step can match below this element, there is nothing to count.
         frames.append(Frame(steps: steps, counters: steps == 0 ? [] : Array(repeating: 0, count: path.counters)))
-        if isMatch { try match(name, attributes) }
-        if keepsMarkup { try keepMarkup(Self.startTag(name, attributes)) }
+        if isMatch { try match(tag) }
+        if keepsMarkup { try keepMarkup(Self.markup(of: tag)) }
     }
 
-    mutating func end(_ name: UnsafePointer<CChar>) throws(DocumentError) {
+    mutating func end(_ name: XMLName) throws(DocumentError) {
         endText()
-        if keepsMarkup { try keepMarkup(Array("</\(String(cString: name))>".utf8)) }
+        if keepsMarkup { try keepMarkup(Array("</\(name)>".utf8)) }
         closeMatch()
         frames.removeLast()
     }
 
-    mutating func text(_ bytes: UnsafeRawBufferPointer) throws(DocumentError) {
+    mutating func text(_ bytes: some RandomAccessCollection<UInt8>) throws(DocumentError) {
         if !isInText, !bytes.isEmpty, let name = frames[frames.count - 1].textName {
             isInText = true
             if isWanted() {
@@ -122,28 +123,22 @@ struct XMLSelection {
         open.removeLast()
     }
 
-    private mutating func match(
-        _ name: UnsafePointer<CChar>, _ attributes: UnsafePointer<UnsafePointer<CChar>?>
-    ) throws(DocumentError) {
+    private mutating func match(_ tag: XMLTag) throws(DocumentError) {
         switch path.target {
         case .attribute(let wanted):
-            try Self.each(attributes) { (name, value) throws(DocumentError) in
-                guard !Self.declaresNamespace(name), wanted.matches(name), isWanted() else { return }
+            for (name, value) in tag.attributes where name.matches(wanted) && isWanted() {
                 let finding = XMLFinding(
-                    name: "@" + String(cString: name), text: String(cString: value), attributes: [:], xml: nil)
-                try spend(finding.name.utf8.count + finding.text.utf8.count)
+                    name: "@\(name)", text: String(decoding: value, as: UTF8.self), attributes: [:], xml: nil)
+                try spend(finding.name.utf8.count + value.count)
                 results.append(finding)
             }
-        case .text: frames[frames.count - 1].textName = String(cString: name)
+        case .text: frames[frames.count - 1].textName = tag.name.description
         case .element:
             guard isWanted() else { return }
-            var all: [String: String] = [:]
-            try Self.each(attributes) { (name, value) throws(DocumentError) in
-                all[String(cString: name)] = String(cString: value)
-            }
+            let all = Dictionary(tag.written) { first, _ in first }
             try spend(all.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count })
             open.append(
-                Open(depth: frames.count, name: String(cString: name), attributes: all, resultIndex: results.count))
+                Open(depth: frames.count, name: tag.name.description, attributes: all, resultIndex: results.count))
             results.append(nil)
         }
     }
@@ -156,11 +151,8 @@ struct XMLSelection {
         return true
     }
 
-    private mutating func passes(
-        _ step: XPath.Step, _ parent: Int, _ name: UnsafePointer<CChar>,
-        _ attributes: UnsafePointer<UnsafePointer<CChar>?>
-    ) -> Bool {
-        guard step.name.matches(name) else { return false }
+    private mutating func passes(_ step: XPath.Step, _ parent: Int, _ tag: XMLTag) -> Bool {
+        guard tag.name.matches(step.name) else { return false }
         var counter = step.firstCounter
         for predicate in step.predicates {
             switch predicate {
@@ -169,15 +161,11 @@ struct XMLSelection {
                 if frames[parent].counters[counter] != position { return false }
                 counter += 1
             case .hasAttribute(let name):
-                if Self.value(of: name, in: attributes) == nil { return false }
+                if tag.value(of: name) == nil { return false }
             case .attributeEquals(let name, let wanted):
-                guard let value = Self.value(of: name, in: attributes), Self.isEqual(value, wanted) else {
-                    return false
-                }
+                if tag.value(of: name)?.elementsEqual(wanted.utf8) != true { return false }
             case .attributeDiffers(let name, let unwanted):
-                guard let value = Self.value(of: name, in: attributes), !Self.isEqual(value, unwanted) else {
-                    return false
-                }
+                if tag.value(of: name)?.elementsEqual(unwanted.utf8) != false { return false }
             }
         }
         return true
@@ -198,81 +186,18 @@ struct XMLSelection {
                 "the matches are larger than \(bounds.bytesMax) bytes; select smaller elements, or lower 'limit'")
         }
     }
-}
 
-// MARK: Names and attributes from Expat
-
-extension XPath.NameTest {
-    fileprivate func matches(_ name: UnsafePointer<CChar>) -> Bool {
-        switch self {
-        case .any: return true
-        case .exact(let wanted): return XMLSelection.isEqual(name, wanted)
-        case .prefix(let wanted): return XMLSelection.rest(of: name, after: wanted) != nil
-        case .local(let wanted):
-            var position = name
-            while position.pointee != 0, position.pointee != UInt8(ascii: ":") { position += 1 }
-            return XMLSelection.isEqual(position.pointee == 0 ? name : position + 1, wanted)
+    private static func markup(of tag: XMLTag) -> [UInt8] {
+        var markup = Array("<\(tag.name)".utf8)
+        for (name, value) in tag.written {
+            markup += " \(name)=\"".utf8
+            markup += escaped(value.utf8, inAttribute: true)
+            markup += "\"".utf8
         }
-    }
-}
-
-extension XMLSelection {
-    private static func each(
-        _ attributes: UnsafePointer<UnsafePointer<CChar>?>,
-        _ body: (UnsafePointer<CChar>, UnsafePointer<CChar>) throws(DocumentError) -> Void
-    ) throws(DocumentError) {
-        var index = 0
-        while let name = attributes[index], let value = attributes[index + 1] {
-            try body(name, value)
-            index += 2
-        }
+        return markup + ">".utf8
     }
 
-    private static func value(
-        of wanted: String, in attributes: UnsafePointer<UnsafePointer<CChar>?>
-    ) -> UnsafePointer<CChar>? {
-        var index = 0
-        while let name = attributes[index] {
-            if isEqual(name, wanted), !declaresNamespace(name) { return attributes[index + 1] }
-            index += 2
-        }
-        return nil
-    }
-
-    /// For XPath, `xmlns` and `xmlns:p` are not attributes.
-    private static func declaresNamespace(_ name: UnsafePointer<CChar>) -> Bool {
-        isEqual(name, "xmlns") || rest(of: name, after: "xmlns:") != nil
-    }
-
-    fileprivate static func isEqual(_ text: UnsafePointer<CChar>, _ wanted: String) -> Bool {
-        rest(of: text, after: wanted)?.pointee == 0
-    }
-
-    /// Compares without creating a string for each name. Nil if the text begins differently.
-    fileprivate static func rest(of text: UnsafePointer<CChar>, after start: String) -> UnsafePointer<CChar>? {
-        var position = text
-        for byte in start.utf8 {
-            if position.pointee == 0 || UInt8(bitPattern: position.pointee) != byte { return nil }
-            position += 1
-        }
-        return position
-    }
-
-    private static func startTag(
-        _ name: UnsafePointer<CChar>, _ attributes: UnsafePointer<UnsafePointer<CChar>?>
-    ) throws(DocumentError) -> [UInt8] {
-        var tag = Array("<\(String(cString: name))".utf8)
-        try each(attributes) { (name, value) throws(DocumentError) in
-            tag.append(contentsOf: " \(String(cString: name))=\"".utf8)
-            let bytes = UnsafeBufferPointer(start: value, count: String(cString: value).utf8.count)
-            tag.append(contentsOf: escaped(UnsafeRawBufferPointer(bytes), inAttribute: true))
-            tag.append(UInt8(ascii: "\""))
-        }
-        tag.append(UInt8(ascii: ">"))
-        return tag
-    }
-
-    private static func escaped(_ bytes: UnsafeRawBufferPointer, inAttribute: Bool) -> [UInt8] {
+    private static func escaped(_ bytes: some Collection<UInt8>, inAttribute: Bool) -> [UInt8] {
         var output: [UInt8] = []
         output.reserveCapacity(bytes.count)
         for byte in bytes {
@@ -286,5 +211,63 @@ extension XMLSelection {
             }
         }
         return output
+    }
+}
+
+/// The name of an element or attribute. It points into the parser, so it is valid only during a callback.
+struct XMLName: CustomStringConvertible {
+    let prefix: UnsafePointer<UInt8>?
+    let local: UnsafePointer<UInt8>?
+
+    var description: String {
+        let name = local.map { String(cString: $0) } ?? ""
+        return prefix.map { "\(String(cString: $0)):\(name)" } ?? name
+    }
+
+    func matches(_ test: XPath.NameTest) -> Bool {
+        Self.part(local, matches: test.local) && Self.part(prefix, matches: test.prefix)
+    }
+
+    /// Compares without creating a string for each name.
+    private static func part(_ part: UnsafePointer<UInt8>?, matches wanted: String?) -> Bool {
+        guard let wanted else { return true }
+        guard var position = part else { return wanted.isEmpty }
+        for byte in wanted.utf8 {
+            if position.pointee != byte { return false }
+            position += 1
+        }
+        return position.pointee == 0
+    }
+}
+
+/// A start tag as libxml2 passes it. It is valid only during the callback.
+struct XMLTag {
+    let name: XMLName
+    /// Two for each declared namespace: its prefix and its URI.
+    let namespaceFields: UnsafeBufferPointer<UnsafePointer<UInt8>?>
+    /// Five for each attribute: its local name, prefix and URI, and the start and end of its value.
+    let attributeFields: UnsafeBufferPointer<UnsafePointer<UInt8>?>
+
+    /// For XPath, `xmlns` and `xmlns:p` are not attributes.
+    var attributes: some Collection<(name: XMLName, value: UnsafeBufferPointer<UInt8>)> {
+        (0..<attributeFields.count / 5).lazy.map { [fields = attributeFields] index in
+            let (start, end) = (fields[5 * index + 3], fields[5 * index + 4])
+            return (
+                name: XMLName(prefix: fields[5 * index + 1], local: fields[5 * index]),
+                value: UnsafeBufferPointer(start: start, count: Int(bitPattern: end) - Int(bitPattern: start))
+            )
+        }
+    }
+
+    /// The names and values of the namespace declarations and attributes.
+    var written: [(String, String)] {
+        stride(from: 0, to: namespaceFields.count, by: 2).map { index in
+            let name = namespaceFields[index].map { "xmlns:\(String(cString: $0))" } ?? "xmlns"
+            return (name, namespaceFields[index + 1].map { String(cString: $0) } ?? "")
+        } + attributes.map { ($0.name.description, String(decoding: $0.value, as: UTF8.self)) }
+    }
+
+    func value(of wanted: XPath.NameTest) -> UnsafeBufferPointer<UInt8>? {
+        attributes.first { $0.name.matches(wanted) }?.value
     }
 }

@@ -15,17 +15,15 @@
 package struct XPath: Sendable, Hashable {
     enum Predicate: Sendable, Hashable {
         case position(Int)
-        case hasAttribute(String)
-        case attributeEquals(String, String)
-        case attributeDiffers(String, String)
+        case hasAttribute(NameTest)
+        case attributeEquals(NameTest, String)
+        case attributeDiffers(NameTest, String)
     }
 
-    enum NameTest: Sendable, Hashable {
-        case any
-        case exact(String)
-        /// With its colon.
-        case prefix(String)
-        case local(String)
+    /// A part that is nil matches anything. An empty prefix matches names without a prefix.
+    struct NameTest: Sendable, Hashable {
+        var prefix: String?
+        var local: String?
     }
 
     struct Step: Sendable, Hashable {
@@ -118,7 +116,7 @@ private struct XPathReader {
 
     private mutating func predicate() throws(DocumentError) -> XPath.Predicate {
         if take("@") {
-            let name = try name()
+            let name = Self.exact(try name())
             if take("=") { return .attributeEquals(name, try literal()) }
             if take("!=") { return .attributeDiffers(name, try literal()) }
             return .hasAttribute(name)
@@ -142,10 +140,16 @@ private struct XPathReader {
     }
 
     private mutating func nameTest() throws(DocumentError) -> XPath.NameTest {
-        if take("*:") { return .local(try name()) }
-        if take("*") { return .any }
+        if take("*:") { return XPath.NameTest(local: try name()) }
+        if take("*") { return XPath.NameTest() }
         let name = try name()
-        return name.hasSuffix(":") && take("*") ? .prefix(name) : .exact(name)
+        return name.hasSuffix(":") && take("*") ? XPath.NameTest(prefix: String(name.dropLast())) : Self.exact(name)
+    }
+
+    private static func exact(_ name: String) -> XPath.NameTest {
+        let parts = name.split(separator: ":", maxSplits: 1).map(String.init)
+        return parts.count == 2
+            ? XPath.NameTest(prefix: parts[0], local: parts[1]) : XPath.NameTest(prefix: "", local: name)
     }
 
     private mutating func name() throws(DocumentError) -> String {
