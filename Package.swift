@@ -144,7 +144,7 @@ let featureTargets: [Target] = [
 
     features.library(
         "SessionsFeature",
-        feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "NetworkClient"],
+        feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "SystemThreads"],
         texts: ["Queries", "Schema", "openapi.json"]),
     features.tests("SessionsTests", ["SessionsFeature", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
@@ -303,8 +303,6 @@ let package = Package(
 
         // MARK: Subsystems: job types and their handlers. None knows a queue.
 
-        subsystems.system("COpenSSL", "openssl", "libssl-dev"),
-        subsystems.library("NetworkClient", ["COpenSSL", "Digests", "SystemThreads"], isTestable: true),
         subsystems.library("DevTools", ["CLinux", "JSONText", "SystemThreads"], isTestable: true),
         subsystems.library("EgressProxy", ["CLinux", "AddressPolicy", "SystemThreads"], isTestable: true),
         subsystems.library(
@@ -322,7 +320,10 @@ let package = Package(
             "FileSubsystem", ["FleetModel", "JSONText", "RootedFiles", "CLibXML", metrics], isTestable: true),
         subsystems.library(
             "NetworkSubsystem",
-            ["FleetModel", "NetworkClient", "CurlClient", "Outbound", "RootedFiles", "AddressPolicy", metrics],
+            [
+                "FleetModel", "CurlClient", "Digests", "Outbound", "RootedFiles", "AddressPolicy", "SystemThreads",
+                metrics,
+            ],
             isTestable: true),
         subsystems.library("ProcessSubsystem", ["FleetModel", "Outbound", "ProcessRunner", "RootedFiles", metrics]),
         subsystems.library(
@@ -334,8 +335,6 @@ let package = Package(
             ],
             texts: ["Page.js"], isTestable: true),
 
-        subsystems.tests(
-            "NetworkClientTests", ["NetworkClient", "FleetModel", "FleetStack", "TestSupport"], exclude: ["Resources"]),
         subsystems.tests("OutboundTests", ["Outbound", "FleetModel"]),
         subsystems.tests("DevToolsTests", ["DevTools", "TestSupport"]),
         subsystems.tests("EgressProxyTests", ["EgressProxy", "AddressPolicy", "FleetStack", "TestSupport"]),
@@ -359,7 +358,7 @@ let package = Package(
         subsystems.tests(
             "NetworkSubsystemTests",
             [
-                "NetworkSubsystem", "LoadGenerators", "NetworkClient", "FleetModel", "CurlClient", "RootedFiles",
+                "NetworkSubsystem", "LoadGenerators", "SystemThreads", "FleetModel", "CurlClient", "RootedFiles",
                 "Outbound", "AddressPolicy", "FleetStack", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
         subsystems.tests(
@@ -445,7 +444,7 @@ let package = Package(
             [
                 "GAIAFleet", coreMetrics, "FleetConfiguration", "FleetModel", "FleetWorker", "APISubsystem",
                 "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem", "BrowserPool",
-                "NetworkClient", "Outbound", "RootedFiles",
+                "Outbound", "RootedFiles",
             ]),
 
         api.tests(
@@ -544,7 +543,7 @@ let package = Package(
             "LoadGenerators",
             [
                 "APISubsystem", "BrowserSubsystem", "FileSubsystem", "NetworkSubsystem", "ProcessSubsystem",
-                "NetworkClient", "RootedFiles", "FleetModel", "SystemThreads", "CFloors",
+                "RootedFiles", "FleetModel", "SystemThreads", "CFloors",
             ]),
         .target(
             name: "CFloors", dependencies: ["CLibXML"], path: "Tests/Support/CFloors",

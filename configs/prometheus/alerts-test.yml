@@ -747,7 +747,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "The cache answers fewer than 80 % of the name lookups"
-              description: "Few names repeat, their time to live is short, or the cache is too small."
+              description: "Few names repeat within a minute, or jobs ask for fresh answers."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaianamecachecold"
   # GaiaBacklogOld
   - <<: *usual

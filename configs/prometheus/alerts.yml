@@ -447,7 +447,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cache answers fewer than 80 % of the name lookups"
-          description: "Few names repeat, their time to live is short, or the cache is too small."
+          description: "Few names repeat within a minute, or jobs ask for fresh answers."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaianamecachecold'
       - alert: GaiaMemorySearchDegraded
         expr: 'sum(rate(gaia_memory_search_fallbacks_total[5m])) / sum(rate(gaia_memory_searches_total[5m])) > 0.1'

@@ -6,7 +6,6 @@ import FleetConfiguration
 import FleetModel
 import FleetWorker
 import FoundationEssentials
-import NetworkClient
 import NetworkSubsystem
 import Outbound
 import ProcessSubsystem
@@ -51,7 +50,7 @@ extension SubsystemFactory {
                     return try NetworkSubsystem(
                         settings, roots: files.roots, threads: files.threads, secrets: try context.secrets(),
                         metrics: context.metrics)
-                } catch let error as NetworkError {
+                } catch let error as InvalidSetting {
                     throw ConfigurationError("network.ca_file", "\(error)")
                 }
             },

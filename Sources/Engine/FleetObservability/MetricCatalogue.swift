@@ -80,18 +80,10 @@ package enum MetricCatalogue {
 
         // network
         "gaia_network_name_questions_total": "Name lookups, by source of the answer.",
-        "gaia_network_name_queries_total": "Queries to name servers, by outcome.",
-        "gaia_network_name_queries_over_tcp_total":
-            "Queries repeated over TCP because the answer did not fit into a datagram.",
-        "gaia_network_name_query_seconds": "Time until a name server answered.",
-        "gaia_network_name_cache_evictions_total": "Answers that were evicted from the cache before they expired.",
+        "gaia_network_name_queries_total": "Lookups that the system performed, by outcome.",
+        "gaia_network_name_query_seconds": "Time that the system took for a lookup.",
         "gaia_network_name_cache_entries": "Answers in the cache.",
-        "gaia_network_name_cache_bytes": "Memory of the cache.",
         "gaia_network_name_cache_hit_ratio": "Share of the lookups that the cache answered, since the start.",
-        "gaia_network_probes_total": "Probes, by outcome.",
-        "gaia_network_probe_connect_seconds": "Time that probes took to connect.",
-        "gaia_network_probe_handshake_seconds": "Time that probes took for the TLS handshake.",
-        "gaia_network_probes_active": "Probes in progress.",
         "gaia_network_downloads_total": "Downloads, by outcome.",
         "gaia_network_downloads_resumed_total": "Downloads that resumed where an earlier attempt had stopped.",
         "gaia_network_download_bytes_total": "Bytes downloaded.",

@@ -79,27 +79,6 @@ package final class PrivateWebServer: Sendable {
     }
 }
 
-/// dnsmasq on the loopback address, without an upstream server. Name lookups are tested and measured with it. It ends with the
-/// process that started it.
-package final class PrivateNameServer: Sendable {
-    package let port: UInt16
-    private let process: ChildProcess
-
-    /// - Parameter options: more options for dnsmasq, such as its names.
-    /// - Throws: ``StackError`` if it does not start.
-    package init(_ options: [String]) async throws {
-        let own = [
-            "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--listen-address=127.0.0.1",
-            "--bind-interfaces", "--log-facility=-", "--cache-size=0",
-        ]
-        (process, port) = try await listening(["dnsmasq-base"]) { port in
-            Candidate(executable: "/usr/sbin/dnsmasq", arguments: own + options + ["--port=\(port)"], sign: "started")
-        }
-    }
-
-    package func stop() async throws { _ = try await process.stop() }
-}
-
 /// The command of a server for one port.
 struct Candidate {
     let executable: String

@@ -1,11 +1,9 @@
 import AddressPolicy
 import Dispatch
-import Glibc
 import Synchronization
 import SystemThreads
 
-/// Resolves names as the machine's other programs do (`getaddrinfo`: hosts file, name servers). That call blocks, so it runs on a
-/// few threads.
+/// Resolves names with `IPAddress.lookUp`. That call blocks, so it runs on a few threads.
 final class NameResolver: Sendable {
     private struct Request: Sendable {
         let host: String
@@ -77,34 +75,8 @@ final class NameResolver: Sendable {
         }
     }
 
-    @Sendable static func addresses(of host: String) -> [IPAddress] {
-        var hints = addrinfo()
-        hints.ai_socktype = Int32(SOCK_STREAM.rawValue)
-        hints.ai_family = AF_UNSPEC
-        var list: UnsafeMutablePointer<addrinfo>?
-        guard getaddrinfo(host, nil, &hints, &list) == 0 else { return [] }
-        defer { freeaddrinfo(list) }
-        var addresses: [IPAddress] = []
-        var entry = list
-        while let info = entry?.pointee {
-            let raw = UnsafeRawPointer(info.ai_addr)
-            if let raw, let address = address(info.ai_family, raw), !addresses.contains(address) {
-                addresses.append(address)
-            }
-            entry = info.ai_next
-        }
-        return addresses
-    }
-
-    private static func address(_ family: Int32, _ raw: UnsafeRawPointer) -> IPAddress? {
-        switch family {
-        case AF_INET:
-            withUnsafeBytes(of: raw.load(as: sockaddr_in.self).sin_addr) { IPAddress(bytes: Array($0)) }
-        case AF_INET6:
-            withUnsafeBytes(of: raw.load(as: sockaddr_in6.self).sin6_addr) { IPAddress(bytes: Array($0)) }
-        default: nil
-        }
-    }
+    /// The browser gets the same error for a failed lookup as for a name without addresses.
+    @Sendable static func addresses(of host: String) -> [IPAddress] { (try? IPAddress.lookUp(host)) ?? [] }
 }
 
 /// Without its threads the proxy would silently block everything, so a failure to start one is fatal.

@@ -1,23 +1,11 @@
 import CurlClient
 import FleetModel
-import NetworkClient
 import RootedFiles
 
 extension JobFailure {
-    init(_ error: NetworkError) {
-        switch error.kind {
-        case .badName: self.init(.permanent, code: "network.bad-name", message: error.message)
-        case .timeout: self.init(.transient, code: "network.timeout", message: error.message)
-        case .noAnswer: self.init(.transient, code: "network.no-answer", message: error.message)
-        case .unreachable: self.init(.transient, code: "network.unreachable", message: error.message)
-        case .handshake: self.init(.transient, code: "network.handshake", message: error.message)
-        case .overloaded:
-            // The job is not at fault. It is retried later, when other jobs may have finished.
-            self.init(.throttled(retryAfter: .seconds(1)), code: "network.overloaded", message: error.message)
-        case .cancelled: self.init(CancellationError())
-        case .closed: self.init(.transient, code: "network.closed", message: error.message)
-        case .system: self.init(.transient, code: "network.system", message: error.message)
-        }
+    /// The job is not at fault. It is retried later, when other jobs may have finished.
+    static func overloaded(_ message: String) -> JobFailure {
+        JobFailure(.throttled(retryAfter: .seconds(1)), code: "network.overloaded", message: message)
     }
 
     init(_ error: FileError) {

@@ -154,12 +154,11 @@ struct PrometheusTests {
 
     /// A job for each subsystem.
     private static func jobs(_ address: String) throws -> [Job] {
-        let port = try #require(address.split(separator: ":").last)
-        return try [
+        try [
             ("file.write.v1", #"{"path":"data:a","content":"words"}"#),
             ("file.read.v1", #"{"path":"data:a"}"#),
             ("api.request.v1", #"{"url":"http://\#(address)/livez"}"#),
-            ("network.probe.v1", #"{"host":"127.0.0.1","port":\#(port)}"#),
+            ("network.resolve.v1", #"{"name":"localhost"}"#),
             ("process.run.v1", #"{"executable":"/usr/bin/true"}"#),
             ("browser.visit.v1", #"{"url":"http://\#(address)/livez"}"#),
             ("usability.rate.v1", #"{"app":"a","learner":"ada","class":"7b","lesson":"fractions","rating":4}"#),

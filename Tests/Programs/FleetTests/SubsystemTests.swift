@@ -30,9 +30,6 @@ struct SubsystemTests {
             + text.replacing("https://www.example.org/", with: "http://\(here)/")
             .replacing("https://example.org/", with: "http://\(here)/")
             .replacing("https://shop.example.org/", with: "http://\(here)/shop.html")
-            .replacing(
-                #""host": "www.example.org", "port": 443, "require": "verified""#,
-                with: #""host": "127.0.0.1", "port": \#(webPort), "require": "connected""#)
     }
 
     @Test("The documentation has an example for each job type, and all of them work")
@@ -69,38 +66,27 @@ struct SubsystemTests {
     private func run(_ pages: [String: [String]]) async throws {
         try await PrivateWebServer.with { web in
             _ = try web.page("shop.html", Self.shop)
-            let names = try await PrivateNameServer([
-                "--local-ttl=60", "--address=/example.org/192.0.2.1", "--address=/example.org/2001:db8::1",
-            ])
-            let result: Result<Void, any Error>
-            do {
-                try await Isolated.use { place in
-                    try await withRoot { root in
-                        let settings = [
-                            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
-                            "GAIA_NETWORK_NAMESERVERS": "127.0.0.1:\(names.port)", "GAIA_FILE_ROOTS": "data=\(root)",
-                            "GAIA_PROCESS_EXECUTABLES": "/usr/bin/sort", "GAIA_BROWSER_ALLOW": "127.0.0.1",
-                        ]
-                        try await ProgramGroup.use(environment: place.environment) { programs in
-                            _ = try await programs.serve("dispatcher", "dispatcher")
-                            _ = try await programs.serve("worker", "worker", settings)
-                            for (page, scripts) in pages.sorted(by: { $0.key < $1.key }) {
-                                for script in scripts {
-                                    let (status, output) = try await Program.run(
-                                        "bash", ["-c", try Self.script(script, webPort: web.port)],
-                                        environment: place.environment, within: testTimeout)
-                                    #expect(status.isSuccess, "docs/reference/jobs/\(page).md: \(script)\n\(output)")
-                                }
+            try await Isolated.use { place in
+                try await withRoot { root in
+                    let settings = [
+                        "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
+                        "GAIA_FILE_ROOTS": "data=\(root)", "GAIA_PROCESS_EXECUTABLES": "/usr/bin/sort",
+                        "GAIA_BROWSER_ALLOW": "127.0.0.1",
+                    ]
+                    try await ProgramGroup.use(environment: place.environment) { programs in
+                        _ = try await programs.serve("dispatcher", "dispatcher")
+                        _ = try await programs.serve("worker", "worker", settings)
+                        for (page, scripts) in pages.sorted(by: { $0.key < $1.key }) {
+                            for script in scripts {
+                                let (status, output) = try await Program.run(
+                                    "bash", ["-c", try Self.script(script, webPort: web.port)],
+                                    environment: place.environment, within: testTimeout)
+                                #expect(status.isSuccess, "docs/reference/jobs/\(page).md: \(script)\n\(output)")
                             }
                         }
                     }
                 }
-                result = .success(())
-            } catch {
-                result = .failure(error)
             }
-            try await names.stop()
-            try result.get()
         }
     }
 

@@ -6,7 +6,6 @@ import Foundation
 import Glibc
 import Metrics
 import MetricsTestKit
-import NetworkClient
 import Outbound
 import RootedFiles
 import Synchronization
@@ -34,7 +33,6 @@ final class NetworkFixture: Sendable {
         var settings = NetworkSettings()
         settings.addresses = try AddressPolicy(allowing: ["127.0.0.1", "::1"])
         (settings.idleTimeout, settings.limitWait) = (testTimeout, testTimeout)
-        settings.nameTryTimeout = .seconds(30)
         try change(&settings)
         subsystem = try NetworkSubsystem(
             settings, roots: try FileRoots([try FileRoot(name: "data", directory: directory)]), threads: threads,
@@ -102,12 +100,6 @@ final class NetworkFixture: Sendable {
         } catch {
             return JobFailure(error)
         }
-    }
-
-    func probe(_ parameters: ProbeParameters, limits: any JobLimits = InMemoryLimits()) async throws -> ProbeOutput {
-        var parameters = parameters
-        parameters.timeoutMilliseconds = parameters.timeoutMilliseconds ?? ProbeParameters.timeoutMillisecondsMax
-        return try await run(parameters, ProbeOutput.self, limits: limits)
     }
 
     func count(_ name: String, _ dimensions: [(String, String)] = []) throws -> Int64 {

@@ -9,15 +9,11 @@ import Testing
 struct NetworkLoadTests {
     @Test("With realistic lookups, the cache answers more than 80 %")
     func cache() async throws {
-        let names = try await NameService(isAuthority: false)
-        try await NetworkFixture.with({ $0.nameservers = [names.endpoint] }) { fixture in
-            let rows = try await NetworkLoad(fixture.subsystem).cache(questions: 20_000, names: 2_000) {
-                "n\($0).many.test"
-            }
+        try await NetworkFixture.with { fixture in
+            let rows = try await NetworkLoad(fixture.subsystem).cache(questions: 20_000, names: 2_000)
             report(rows)
             #expect(rows[0].measured > 0.8)
         }
-        try await names.stop()
     }
 
     @Test("Bandwidth limits are as exact as curl's, and a thousand connections work")

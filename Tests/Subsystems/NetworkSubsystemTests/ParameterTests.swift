@@ -6,7 +6,7 @@ import Testing
 
 @Suite("Parameters of network jobs")
 struct ParameterTests {
-    private static let types: [JobType] = [ResolveParameters.type, ProbeParameters.type, DownloadParameters.type]
+    private static let types: [JobType] = [ResolveParameters.type, DownloadParameters.type]
 
     /// The golden examples of a type with this prefix.
     private static func examples(_ type: JobType, _ prefix: String) throws -> [(name: String, payload: [UInt8])] {
@@ -49,9 +49,7 @@ struct ParameterTests {
 
     @Test("The schemas have every encoded member")
     func schemas() async throws {
-        let resolve = ResolveParameters(name: "a", types: ["A"], fresh: true)
-        let probe = ProbeParameters(
-            host: "a", port: 1, tls: true, serverName: "a", timeoutMilliseconds: 1, require: .nothing)
+        let resolve = ResolveParameters(name: "a", fresh: true)
         var download = DownloadParameters(
             url: "http://h", path: "data:a", headers: [:], checksum: "", size: 1, bytesPerSecond: 1, ifExists: .keep,
             timeoutMilliseconds: 1)
@@ -59,7 +57,6 @@ struct ParameterTests {
         try await NetworkFixture.with { fixture in
             for (type, parameters) in [
                 (ResolveParameters.type, try JSONEncoder().encode(resolve)),
-                (ProbeParameters.type, try JSONEncoder().encode(probe)),
                 (DownloadParameters.type, try JSONEncoder().encode(download)),
             ] {
                 let definition = try fixture.definition(type)

@@ -1,92 +1,62 @@
+import AddressPolicy
+import Dispatch
 import FleetModel
-import FleetStack
-import Foundation
-import NetworkClient
+import MetricsTestKit
+import TestSupport
 import Testing
 
 @testable import NetworkSubsystem
 
-/// Runs dnsmasq, as authoritative server for `zone.test`, or with one address for all names under `many.test`.
-final class NameService: Sendable {
-    let endpoint: Endpoint
-    private let server: PrivateNameServer
-
-    static let shared = Task { try await NameService(isAuthority: true) }
-
-    init(isAuthority: Bool) async throws {
-        var options = ["--local-ttl=600", "--address=/many.test/192.0.2.7"]
-        if isAuthority {
-            options += [
-                "--auth-server=ns.zone.test,lo", "--auth-zone=zone.test", "--auth-ttl=600",
-                "--host-record=a.zone.test,192.0.2.1,2001:db8::1", "--host-record=rebound.zone.test,127.0.0.1",
-                "--cname=alias.zone.test,a.zone.test",
-            ]
-        }
-        server = try await PrivateNameServer(options)
-        guard let endpoint = Endpoint(address: "127.0.0.1", port: server.port) else {
-            throw Failure("the name server's address is not valid")
-        }
-        self.endpoint = endpoint
-    }
-
-    func stop() async throws { try await server.stop() }
-}
-
-@Suite("DNS lookups", .timeLimit(.minutes(30)))
+@Suite("network.resolve.v1", .timeLimit(.minutes(30)))
 struct ResolveTests {
-    private func withNameServer<Value>(_ body: (NetworkFixture) async throws -> Value) async throws -> Value {
-        let names = try await NameService.shared.value
-        return try await NetworkFixture.with({ $0.nameservers = [names.endpoint] }, body)
-    }
-
-    @Test("The output has both kinds of addresses, aliases, TTLs, and whether they were cached")
-    func addresses() async throws {
-        try await withNameServer { fixture in
-            for isCached in [false, true] {
-                let output = try await fixture.run(ResolveParameters(name: "alias.zone.test"), ResolveOutput.self)
-                #expect(output.answers.map(\.type) == ["A", "AAAA"])
-                #expect(output.answers.map(\.status) == ["found", "found"])
-                #expect(output.answers.allSatisfy { $0.cached == isCached })
-                #expect(output.answers.allSatisfy { $0.canonicalName == "a.zone.test" })
-                #expect(output.answers.allSatisfy { (360...600).contains($0.remainingSeconds) })
-                #expect(output.answers[0].records.map(\.value) == ["a.zone.test", "192.0.2.1"])
-                #expect(output.answers[1].records.map(\.value) == ["a.zone.test", "2001:db8::1"])
+    @Test("The system resolves a name, the cache answers the next lookups, and the metrics show the hit rate")
+    func cached() async throws {
+        try await NetworkFixture.with { fixture in
+            for (name, fresh, cached) in [
+                ("localhost", false, false), ("LocalHost", false, true), ("localhost", true, false),
+                ("localhost", false, true),
+            ] {
+                let output = try await fixture.run(ResolveParameters(name: name, fresh: fresh), ResolveOutput.self)
+                #expect(output.addresses.contains("127.0.0.1") && output.cached == cached)
             }
-            let fresh = try await fixture.run(
-                ResolveParameters(name: "alias.zone.test", types: ["A"], fresh: true), ResolveOutput.self)
-            #expect(!fresh.answers[0].cached)
             #expect(try fixture.count("name_questions", [("source", "hit")]) == 2)
-            #expect(try fixture.count("name_questions", [("source", "miss")]) == 3)
-            #expect(fixture.subsystem.metrics.cacheHitRatio == 0.4)
-            #expect(try fixture.metrics.expectGauge("gaia_network_name_cache_entries").lastValue == 2)
+            #expect(try fixture.count("name_queries", [("outcome", "answered")]) == 2)
+            #expect(try fixture.metrics.expectGauge("gaia_network_name_cache_hit_ratio").lastValue == 0.5)
         }
     }
 
-    @Test("Negative answers are returned and cached too")
-    func nothing() async throws {
-        try await withNameServer { fixture in
-            for isCached in [false, true] {
-                let gone = try await fixture.run(
-                    ResolveParameters(name: "nope.zone.test", types: ["A"]), ResolveOutput.self)
-                #expect(gone.answers[0].status == "no_name")
-                #expect(gone.answers[0].cached == isCached)
-                let empty = try await fixture.run(
-                    ResolveParameters(name: "a.zone.test", types: ["MX"]), ResolveOutput.self)
-                #expect(empty.answers[0].status == "no_data")
-            }
-            #expect(try fixture.count("name_questions", [("source", "negative_hit")]) == 2)
+    @Test("An answer leaves the cache when it expires, or when the cache is full")
+    func leaving() async throws {
+        let many = (0..<Resolver.generationSize).compactMap { _ in IPAddress(bytes: [192, 0, 2, 1]) }
+        let resolver = Resolver(metrics: NetworkMetrics(TestMetrics())) { $0 == "none" ? [] : many }
+        let begin = ContinuousClock.now
+        for (name, lifetime) in [("none", Resolver.negativeLifetime), ("a", Resolver.lifetime)] {
+            #expect(try await !resolver.resolve(name).isCached)
+            #expect(try await resolver.resolve(name, now: begin + lifetime).isCached)
+            #expect(try await !resolver.resolve(name, now: .now + lifetime).isCached)
         }
+        for name in ["b", "c"] { _ = try await resolver.resolve(name) }
+        #expect(try await resolver.resolve("b", now: begin).isCached)
+        #expect(try await !resolver.resolve("a", now: begin).isCached)
     }
 
-    @Test("If the server refuses the query, the job is retried")
-    func refused() async throws {
-        try await withNameServer { fixture in
-            do {
-                _ = try await fixture.run(ResolveParameters(name: "elsewhere.org"), ResolveOutput.self)
-                Issue.record("answered")
-            } catch let failure as JobFailure {
-                #expect((failure.kind, failure.code) == (.transient, "network.no-answer"))
-            }
+    @Test("Callers share a lookup and can be cancelled while it blocks. A failure is not cached")
+    func blocked() async throws {
+        let (metrics, release) = (TestMetrics(), DispatchSemaphore(value: 0))
+        let resolver = Resolver(metrics: NetworkMetrics(metrics)) { _ in
+            release.wait()
+            throw Failure("no answer")
         }
+        let (first, second) = (Task { try await resolver.resolve("a") }, Task { try await resolver.resolve("a") })
+        try await eventually("the second caller") {
+            try metrics.expectCounter("gaia_network_name_questions_total", [("source", "joined")]).totalValue == 1
+        }
+        first.cancel()
+        await #expect(throws: CancellationError.self) { try await first.value }
+        release.signal()
+        #expect(await #expect(throws: JobFailure.self) { try await second.value }?.code == "network.no-answer")
+        release.signal()
+        await #expect(throws: JobFailure.self) { try await resolver.resolve("a") }
+        #expect(try metrics.expectCounter("gaia_network_name_queries_total", [("outcome", "failed")]).totalValue == 2)
     }
 }

@@ -1,6 +1,5 @@
 import FleetModel
 import FoundationEssentials
-import NetworkClient
 import NetworkSubsystem
 
 /// Measures the speed of this subsystem, and of a minimal baseline on the same machine. Used by `gaia bench` and the tests.
@@ -95,19 +94,15 @@ package struct NetworkLoad: Sendable {
             measured: (ContinuousClock.now - begin) / .milliseconds(1), floor: nil, unit: "ms")
     }
 
-    /// Measures DNS lookups with a realistic distribution of names (Zipf's law: few names are looked up often).
+    /// Measures lookups with a realistic distribution of names (Zipf's law: few names are looked up often).
     ///
-    /// - Parameters:
-    ///   - name: returns the name of a rank; 0 is the most frequent one.
+    /// The names are loopback addresses, which the system resolves without a name server.
+    ///
     /// - Returns: the cache's hit ratio, and lookups per second. The baseline is lookups per second without the cache.
-    package func cache(
-        questions: Int, names: Int, concurrency: Int = 50, name: @Sendable (_ rank: Int) -> String
-    ) async throws -> [Row] {
+    package func cache(questions: Int, names: Int, concurrency: Int = 50) async throws -> [Row] {
         var random = SplitMix64(seed: 7)
         let ranks = ZipfRanks(names)
-        let asked = try (0..<questions).map { _ in
-            DNSQuestion(try DNSName(name(ranks.pick(using: &random))), .a)
-        }
+        let asked = (0..<questions).map { _ in ranks.pick(using: &random) }.map { "127.0.\($0 / 256).\($0 % 256)" }
         let (cached, rate) = try await ask(asked, concurrency, fresh: false)
         let (_, floor) = try await ask(Array(asked.prefix(questions / 10)), concurrency, fresh: true)
         return [
@@ -118,7 +113,7 @@ package struct NetworkLoad: Sendable {
         ]
     }
 
-    private func ask(_ questions: [DNSQuestion], _ concurrency: Int, fresh: Bool) async throws -> (
+    private func ask(_ questions: [String], _ concurrency: Int, fresh: Bool) async throws -> (
         cached: Int, perSecond: Double
     ) {
         let begin = ContinuousClock.now
@@ -129,7 +124,7 @@ package struct NetworkLoad: Sendable {
                     var cached = 0
                     for index in stride(from: lane, to: questions.count, by: concurrency) {
                         let found = try await resolver.resolve(questions[index], fresh: fresh)
-                        if found.source == .cache { cached += 1 }
+                        if found.isCached { cached += 1 }
                     }
                     return cached
                 }

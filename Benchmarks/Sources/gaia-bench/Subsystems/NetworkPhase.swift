@@ -5,7 +5,6 @@ import FleetModel
 import FleetStack
 import FleetStore
 import LoadGenerators
-import NetworkClient
 import NetworkSubsystem
 import RootedFiles
 
@@ -17,13 +16,11 @@ extension SubsystemsBench {
             "GAIA_WORKER_SLOTS_NETWORK": "\(connections)",
         ]
         try await PrivateWebServer.with { web in
-            try await withNameServer(["--local-ttl=600"]) { port in
-                for row in try await networkAlone(web, directory, namesPort: port, seconds: seconds) {
-                    let (unit, scale) = row.unit == "B/s" ? ("MB/s", 1e6) : (row.unit, 1)
-                    let name = row.title + (row.setting.map { " of \(Terminal.megabytes(Int($0)))/s" } ?? "")
-                    if let floor = row.floor { report.add("reference: \(name)", floor / scale, unit) }
-                    report.add("alone: \(name)", row.measured / scale, unit, target: row.setting.map { $0 / scale })
-                }
+            for row in try await networkAlone(web, directory, seconds: seconds) {
+                let (unit, scale) = row.unit == "B/s" ? ("MB/s", 1e6) : (row.unit, 1)
+                let name = row.title + (row.setting.map { " of \(Terminal.megabytes(Int($0)))/s" } ?? "")
+                if let floor = row.floor { report.add("reference: \(name)", floor / scale, unit) }
+                report.add("alone: \(name)", row.measured / scale, unit, target: row.setting.map { $0 / scale })
             }
             try await Lab.run(report, settings: settings) { lab in
                 let names = try await lab.start(workers: workers)
@@ -37,7 +34,7 @@ extension SubsystemsBench {
                 }
             }
         }
-        report.note("reference: curl --limit-rate for downloads; a query to the name server for each name.")
+        report.note("reference: curl --limit-rate for downloads; a lookup by the system for each name.")
     }
 
     /// Measures the total rate of downloads that share one limit.
@@ -59,11 +56,10 @@ extension SubsystemsBench {
 
     /// The measurements in this process, without a queue.
     private func networkAlone(
-        _ web: PrivateWebServer, _ directory: String, namesPort: UInt16, seconds: Int
+        _ web: PrivateWebServer, _ directory: String, seconds: Int
     ) async throws -> [NetworkLoad.Row] {
         var settings = NetworkSettings()
         settings.addresses = try AddressPolicy(allowing: ["127.0.0.1"])
-        settings.nameservers = Endpoint(address: "127.0.0.1", port: namesPort).map { [$0] } ?? []
         let threads = FileThreads(named: "bench-files", count: 4)
         let roots = try FileRoots([try FileRoot(name: "bench", directory: directory)])
         let subsystem = try NetworkSubsystem(settings, roots: roots, threads: threads)
@@ -74,7 +70,7 @@ extension SubsystemsBench {
                 rates: rates, seconds: Double(seconds) / 3, url: { try web.url($0) }, root: "bench",
                 floor: Self.curl)
             showProgress("names …")
-            return throttled + (try await load.cache(questions: 50_000, names: 5_000) { "n\($0).many.test" })
+            return throttled + (try await load.cache(questions: 50_000, names: 5_000))
         } cleanup: {
             await subsystem.close()
             await threads.close()

@@ -17,10 +17,10 @@ struct SubsystemsBench: Benchmark {
             api: HTTP calls at once to a slow server (1,000).
             file: one large file copied, hashed and parsed; small operations at once (500).
             process: programs at once (200). The loop in C sets no limits and captures no output.
-            network: downloads from nginx with a limit each and with a shared one; names from dnsmasq; connections at once (1,000).
+            network: downloads from nginx with a limit each and with a shared one; cached names; connections at once (1,000).
             browser: new tabs, warm tabs, screenshots, and visits at once (100). It uses the settings browser.executable, \
             browser.user and browser.sandbox.
-            mixed: keeps jobs of each of ten types running (8). A job's time runs from its publish to its result.
+            mixed: keeps jobs of each of nine types running (8). A job's time runs from its publish to its result.
             """)
 
     enum Phase: String, CaseIterable, ExpressibleByArgument { case api, file, process, network, browser, mixed }
@@ -165,14 +165,11 @@ struct SubsystemsBench: Benchmark {
             try await target.run { ready.yield($0) }
         }()
         guard let port = await ports.first(where: { _ in true }) else { throw failure("the HTTP server did not start") }
-        try await withNameServer(["--local-ttl=60", "--address=/many.test/2001:db8::7"]) { namesPort in
-            let settings = [
-                "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1",
-                "GAIA_NETWORK_NAMESERVERS": "127.0.0.1:\(namesPort)", "GAIA_PROCESS_EXECUTABLES": Self.program,
-                "GAIA_FILE_ROOTS": "bench=\(directory)",
-            ]
-            try await Lab.run(report, settings: settings) { try await mixed(Self.allKinds(port: port), $0) }
-        }
+        let settings = [
+            "GAIA_API_ALLOW": "127.0.0.1", "GAIA_NETWORK_ALLOW": "127.0.0.1", "GAIA_PROCESS_EXECUTABLES": Self.program,
+            "GAIA_FILE_ROOTS": "bench=\(directory)",
+        ]
+        try await Lab.run(report, settings: settings) { try await mixed(Self.allKinds(port: port), $0) }
     }
 
     private func mixed(_ kinds: [JobKind], _ lab: Lab) async throws {
@@ -197,7 +194,7 @@ struct SubsystemsBench: Benchmark {
             bytes: bytes)
     }
 
-    /// The jobs reuse a thousand file and host names.
+    /// The jobs reuse a thousand file names.
     private static func allKinds(port: Int) -> [JobKind] {
         [
             JobKind("api.request.v1", #"{"url":"http://127.0.0.1:\#(port)/effect","method":"POST"}"#),
@@ -206,8 +203,7 @@ struct SubsystemsBench: Benchmark {
             },
             reads, hashes, JobKind("file.parse-json.v1", #"{\#(document),"pointer":"/500/name"}"#),
             JobKind("file.parse-xml.v1", #"{"path":"bench:document.xml","xpath":"/members/member[500]/name"}"#),
-            programs, JobKind("network.resolve.v1") { #"{"name":"n\#($0 % 1_000).many.test"}"# },
-            JobKind("network.probe.v1", #"{"host":"127.0.0.1","port":\#(port)}"#),
+            programs, JobKind("network.resolve.v1", #"{"name":"localhost"}"#),
             JobKind("network.download.v1") {
                 #"{"url":"http://127.0.0.1:\#(port)/health","path":"bench:loaded-\#($0 % 1_000)","if_exists":"replace"}"#
             },
@@ -223,16 +219,6 @@ struct SubsystemsBench: Benchmark {
         }
         defer { gaia_delay_server_stop(server) }
         try await body("http://127.0.0.1:\(gaia_delay_server_port(server))/")
-    }
-
-    /// Runs `body` with the port of a name server that knows all names under `many.test`.
-    func withNameServer(_ options: [String], _ body: (UInt16) async throws -> Void) async throws {
-        let names = try await PrivateNameServer(options + ["--address=/many.test/192.0.2.7"])
-        try await withCleanup {
-            try await body(names.port)
-        } cleanup: {
-            try await names.stop()
-        }
     }
 }
 

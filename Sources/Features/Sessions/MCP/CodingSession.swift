@@ -4,8 +4,8 @@ import FleetModel
 import FleetStore
 import Foundation
 import Logging
-import NetworkClient
 import PullWorkersFeature
+import SystemThreads
 
 /// The pull worker behind `gaia mcp`. It has at most one task, and follows the rules in docs/reference/pull-workers.md for the model.
 ///
@@ -45,7 +45,8 @@ actor CodingSession {
 
     private let wakeUp = AsyncSignal()
     /// One registration or renewal at a time, and one request about tasks. ``MCPServer`` limits how many can wait.
-    private let leaseLock = Semaphore(permits: 1, waitingMax: .max), taskLock = Semaphore(permits: 1, waitingMax: .max)
+    private let leaseLock = AsyncSemaphore(permits: 1, waitingMax: .max)
+    private let taskLock = AsyncSemaphore(permits: 1, waitingMax: .max)
 
     private static let lockWait: Duration = .seconds(10)
     /// The pause after a failed heartbeat, and between two checks for a person's answer.
@@ -305,7 +306,7 @@ actor CodingSession {
                 (requestID, releasing) = (UUID().uuidString, job)
                 try await finishRelease(as: owner)
             }
-        } catch is NetworkError {
+        } catch is AsyncSemaphore.Overloaded, is CancellationError {
             logger.debug("a tool call is in progress, and may claim the task")
         }
     }

@@ -1,8 +1,8 @@
 import CurlClient
 import FleetHost
 import FleetModel
-import NetworkClient
 import PullWorkersFeature
+import SystemThreads
 
 /// The tools for tasks, as the model sees them.
 extension CodingSession {
@@ -49,7 +49,7 @@ extension CodingSession {
 
     private static func explain(_ error: any Error) -> String {
         let failure = error as? PullClient.Failure
-        if error is NetworkError { return "An earlier request is still running. Repeat this call later." }
+        if error is AsyncSemaphore.Overloaded { return "An earlier request is still running. Repeat this call later." }
         if failure?.isLeaseLost == true {
             return "This session has lost its lease, and registers again. Repeat this call."
         }

@@ -2,9 +2,9 @@ import CurlClient
 import Digests
 import FleetModel
 import FoundationEssentials
-import NetworkClient
 import Outbound
 import RootedFiles
+import SystemThreads
 
 extension NetworkSubsystem {
     package var download: JobDefinition {
@@ -23,7 +23,7 @@ extension NetworkSubsystem {
                 case let error as FileError: throw JobFailure(error)
                 case let error as CurlError: throw mask(JobFailure(error))
                 case let failure as JobFailure: throw mask(failure)
-                case let error as NetworkError: throw JobFailure(error)
+                case let error as AsyncSemaphore.Overloaded: throw JobFailure.overloaded(error.description)
                 default: throw error
                 }
             }

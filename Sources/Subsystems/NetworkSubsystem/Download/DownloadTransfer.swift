@@ -1,6 +1,5 @@
 import CurlClient
 import FleetModel
-import NetworkClient
 import Outbound
 
 /// The requests of one attempt. They download the missing part of the file.

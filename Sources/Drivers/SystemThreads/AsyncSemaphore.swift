@@ -1,7 +1,12 @@
-internal import Synchronization
+import Synchronization
 
 /// A counting semaphore with a bounded queue, first come, first served.
-package final class Semaphore: Sendable {
+package final class AsyncSemaphore: Sendable {
+    /// Too many tasks wait for a permit, or the wait took too long.
+    package struct Overloaded: Error, CustomStringConvertible {
+        package let description: String
+    }
+
     private struct State {
         var free: Int
         var queue: [(id: UInt64, continuation: CheckedContinuation<Bool, Never>)] = []
@@ -27,17 +32,17 @@ package final class Semaphore: Sendable {
 
     /// Runs `body` while holding a permit.
     ///
-    /// - Parameter limit: how long to wait for a permit; nil waits without a limit, for operations that are known to be short.
-    /// - Throws: ``NetworkError`` of the kinds `overloaded` and `cancelled`; and what `body` throws.
+    /// - Parameter limit: how long to wait for a permit.
+    /// - Throws: ``Overloaded``, `CancellationError`, and what `body` throws.
     package func withPermit<Value>(
-        within limit: Duration? = nil, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
+        within limit: Duration, isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
     ) async throws -> Value {
         try await acquire(within: limit)
         defer { release() }
         return try await body()
     }
 
-    private func acquire(within limit: Duration?) async throws(NetworkError) {
+    private func acquire(within limit: Duration) async throws {
         let id = state.withLock { state in
             state.lastID += 1
             return state.lastID
@@ -58,7 +63,6 @@ package final class Semaphore: Sendable {
                     return nil
                 }
                 if let answer { return continuation.resume(returning: answer) }
-                guard let limit else { return }
                 // Start the timer only now, when the waiter is in the queue: it fires only once.
                 timer = Task {
                     // It also ends here when it is cancelled, because nobody waits any more.
@@ -70,9 +74,9 @@ package final class Semaphore: Sendable {
             reject(id)
         }
         if isWithin { return }
-        if Task.isCancelled { throw NetworkError(.cancelled, "the task was cancelled") }
-        throw NetworkError(
-            .overloaded, "too many operations: \(permits) are running, and others are waiting; try again later")
+        if Task.isCancelled { throw CancellationError() }
+        throw Overloaded(
+            description: "too many operations: \(permits) are running, and others are waiting; try again later")
     }
 
     /// The usual case, which needs no timer.

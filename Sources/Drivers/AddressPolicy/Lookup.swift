@@ -1,0 +1,46 @@
+internal import Glibc
+
+/// The system could not tell whether a name has addresses, for example because no name server answered.
+package struct LookupError: Error, CustomStringConvertible {
+    package let description: String
+}
+
+extension IPAddress {
+    /// Resolves a name as the machine's other programs do (`getaddrinfo`: hosts file, name servers). It blocks.
+    ///
+    /// - Returns: the addresses in the order in which to try them; none if the name does not exist or has no address.
+    @Sendable package static func lookUp(_ host: String) throws(LookupError) -> [IPAddress] {
+        var hints = addrinfo()
+        hints.ai_socktype = Int32(SOCK_STREAM.rawValue)
+        hints.ai_family = AF_UNSPEC
+        var list: UnsafeMutablePointer<addrinfo>?
+        let code = getaddrinfo(host, nil, &hints, &list)
+        // Swift's Glibc module lacks EAI_NODATA.
+        let noData: Int32 = -5
+        if code == EAI_NONAME || code == noData { return [] }
+        guard code == 0 else {
+            throw LookupError(description: "cannot resolve \(host): \(String(cString: gai_strerror(code)))")
+        }
+        defer { freeaddrinfo(list) }
+        var addresses: [IPAddress] = []
+        var entry = list
+        while let info = entry?.pointee {
+            let raw = UnsafeRawPointer(info.ai_addr)
+            if let raw, let address = address(info.ai_family, raw), !addresses.contains(address) {
+                addresses.append(address)
+            }
+            entry = info.ai_next
+        }
+        return addresses
+    }
+
+    private static func address(_ family: Int32, _ raw: UnsafeRawPointer) -> IPAddress? {
+        switch family {
+        case AF_INET:
+            withUnsafeBytes(of: raw.load(as: sockaddr_in.self).sin_addr) { IPAddress(bytes: Array($0)) }
+        case AF_INET6:
+            withUnsafeBytes(of: raw.load(as: sockaddr_in6.self).sin6_addr) { IPAddress(bytes: Array($0)) }
+        default: nil
+        }
+    }
+}
