@@ -249,14 +249,15 @@ struct ConfigurationTests {
         }
         let lists = try read(
             """
+            api: {allow: []}
             file: {roots: ["data=/srv/data", "templates=/srv/templates:ro"]}
             browser: {allow: [a], extensions: [/x, /y]}
-            network: {nameservers: ["192.0.2.1", "[2001:db8::1]:53"], allow: []}
+            network: {allow: ["192.0.2.1", "2001:db8::1"]}
             """)
         let roots = try lists.settings(FileSettings.self).roots
         #expect(roots.map(\.directory) == ["/srv/data", "/srv/templates"] && roots.map(\.isWritable) == [true, false])
         #expect(try lists.settings(BrowserSettings.self).pool.extensions == ["/x", "/y"])
-        #expect(try lists.settings(NetworkSettings.self).nameservers.count == 2)
+        #expect(try lists.settings(NetworkSettings.self).addresses.blocks.count == 2)
     }
 
     @Test("A service that shares gaia's settings file ignores the sections that only gaia uses")
