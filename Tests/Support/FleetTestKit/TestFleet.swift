@@ -119,7 +119,8 @@ package final class TestFleet: Sendable {
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
         configuration.duties = Features.standard.duties(try Features.standard.load([:]))
-        configuration.poll = .milliseconds(20)
+        // Six duties query the ledger at this interval. A shorter one would cost more processor time than most tests themselves.
+        configuration.poll = .milliseconds(100)
         // A worker whose liveness connection breaks must take its lock again in this time.
         configuration.grace = .seconds(5)
         configuration.startWait = testTimeout

@@ -21,8 +21,8 @@ package struct TestStack: Sendable {
     /// The broker's user.
     let user: String
     private let administration: PostgresPool
-    /// Creates a database with the ledger's schema, and returns its name.
-    private let template: Task<String, any Error>
+    /// Creates a database with the ledger's schema. Returns its name, and the cheapest way to copy it.
+    private let template: Task<(name: String, strategy: String), any Error>
 
     /// The servers, if this process started them.
     package let own: Stack?
@@ -87,7 +87,11 @@ package struct TestStack: Sendable {
             try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
                 _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
             }
-            return name
+            // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
+            let inMemory = PostgresStatement(
+                name: "test-in-memory",
+                sql: "select from pg_settings where name = 'data_directory' and setting like '/dev/shm/%'")
+            return (name, try await administration.execute(inMemory).isEmpty ? "wal_log" : "file_copy")
         }
     }
 
@@ -98,8 +102,8 @@ package struct TestStack: Sendable {
         named name: String = newName(), migrated: Bool = true, isolation: isolated (any Actor)? = #isolation,
         _ body: (String) async throws -> Value
     ) async throws -> Value {
-        let ledger = try await template.value
-        try await administer("create database \(name) template \(migrated ? ledger : "template0")")
+        let (ledger, strategy) = try await template.value
+        try await administer("create database \(name) template \(migrated ? ledger : "template0") strategy \(strategy)")
         let result: Result<Value, any Error>
         do { result = .success(try await body(Self.url(databaseURL, path: name))) } catch { result = .failure(error) }
         try await administer("drop database \(name) with (force)")

@@ -52,6 +52,6 @@ package func eventually<Value>(
             throw WaitTimeout("timed out after \(limit) waiting for '\(what)'")
         }
         // Questions cost processor time, which the awaited work needs too.
-        try await Task.sleep(for: min(.milliseconds(10) + waited / 20, .milliseconds(100)))
+        try await Task.sleep(for: min(.milliseconds(10) + waited / 10, .milliseconds(200)))
     }
 }
