@@ -23,9 +23,9 @@ struct CompleteRowTests {
         }
     }
 
-    @Test(
-        "Incomplete rows are refused",
-        arguments: [
+    @Test("Incomplete rows are refused")
+    func refused() async throws {
+        let changes = [
             "update gaia.job set state = 'succeeded'", "update gaia.job set state = 'running'",
             "update gaia.job set state = 'queued'", "update gaia.job set not_before = null",
             "update gaia.job set reply_to = repeat('r', 256)", "update gaia.scheduled_job set worker = 1",
@@ -33,13 +33,14 @@ struct CompleteRowTests {
             "insert into gaia.limit_rule (name, rate, burst) values ('a', 0, 1)",
             "insert into gaia.limit_rule (name, rate, burst) values ('a', 1e-300, 1)",
             "insert into gaia.cron (name, expression, zone, type, payload, next_at) values ('a', '', '', '', '', '-infinity')",
-        ])
-    func refused(_ change: String) async throws {
+        ]
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(Self.enqueueLater)
-            let error = await #expect(throws: PostgresError.self) { try await ledger.pool.script(change) }
-            #expect(error?.sqlState == "23514")
-            #expect(error.map { !"\($0)".contains(#""n""#) } == true, "a payload must not get into logs")
+            for change in changes {
+                let error = await #expect(throws: PostgresError.self) { try await ledger.pool.script(change) }
+                #expect(error?.sqlState == "23514", "\(change)")
+                #expect(error.map { !"\($0)".contains(#""n""#) } == true, "a payload must not get into logs")
+            }
         }
     }
 

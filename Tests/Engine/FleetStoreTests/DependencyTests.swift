@@ -327,23 +327,24 @@ struct DependencyTests {
         }
     }
 
-    @Test(
-        "SQL refuses a malformed list",
-        arguments: [
+    @Test("SQL refuses a malformed list")
+    func malformed() async throws {
+        let lists = [
             "null", #""test/a""#, "[1]", "[null]", #"["a"]"#, #"["test/"]"#, #"["Test/a"]"#, #"["ordered/a"]"#, "[{}]",
             #"[["test/a"]]"#, #"[{"job": "test/a", "always": 1}]"#, #"[{"job": "test/a", "allways": true}]"#,
             #"[{"job": "test/a", "on_failure": 1}]"#, #"[{"job": "test/a", "on_failure": true, "always": true}]"#,
             #"[{"job": "test/a", "on_failure": true}, "test/a"]"#,
-        ])
-    func malformed(after: String) async throws {
+        ]
         try await Ledger.with { ledger in
-            let error = await #expect(throws: PostgresError.self) {
-                try await ledger.pool.script(Self.enqueueSQL("k", after: after))
+            for after in lists {
+                let error = await #expect(throws: PostgresError.self) {
+                    try await ledger.pool.script(Self.enqueueSQL("k", after: after))
+                }
+                #expect(error?.sqlState == "22023" && error?.message.contains("'after'") == true, "\(after)")
+                #expect(throws: InvalidJobDocument.self, "\(after)") {
+                    try JobDocument(Array(#"{"type": "a.b.v1", "key": "k", "payload": {}, "after": \#(after)}"#.utf8))
+                }
             }
-            #expect(error?.sqlState == "22023" && error?.message.contains("'after'") == true)
-        }
-        #expect(throws: InvalidJobDocument.self) {
-            try JobDocument(Array(#"{"type": "a.b.v1", "key": "k", "payload": {}, "after": \#(after)}"#.utf8))
         }
     }
 

@@ -72,18 +72,19 @@ struct LimitWaitTests {
         }
     }
 
-    @Test(
-        "A limit that can never have an effect is refused",
-        arguments: [
+    @Test("A limit that can never have an effect is refused")
+    func refused() async throws {
+        let limits: [(String, Bool)] = [
             ("api.all", false), ("network.bytes", false), ("network.host.*", false), ("network.connections", true),
             ("api.breaker.*", true), ("subsystem.test.*", true), ("type.test", true), ("subject.test", false),
-        ])
-    func refused(name: String, isRate: Bool) async throws {
+        ]
         try await Ledger.with { ledger in
-            let error = await #expect(throws: PostgresError.self) {
-                try await ledger.store.setLimit(name, rate: isRate ? 1 : nil, concurrency: isRate ? nil : 1)
+            for (name, isRate) in limits {
+                let error = await #expect(throws: PostgresError.self) {
+                    try await ledger.store.setLimit(name, rate: isRate ? 1 : nil, concurrency: isRate ? nil : 1)
+                }
+                #expect(error?.message.contains("no effect") == true, "\(name)")
             }
-            #expect(error?.message.contains("no effect") == true)
         }
     }
 

@@ -198,9 +198,9 @@ struct SQLEnqueueTests {
         }
     }
 
-    @Test(
-        "An invalid job fails in the caller's transaction with the reason",
-        arguments: [
+    @Test("An invalid job fails in the caller's transaction with the reason")
+    func refused() async throws {
+        let jobs: [(String, String)] = [
             ("'Bad', '{}', 'k'", "22023"), ("'ordered.do.v1', '{}', 'k'", "22023"), ("'test.do', '{}', 'k'", "22023"),
             ("'test.do.v1', '[]', 'k'", "22023"), ("'test.do.v1', '{}', ''", "22023"),
             ("'test.do.v1', '{}', repeat('k', 201)", "22023"), ("'test.do.v1', '{}', E'a\\nb'", "22023"),
@@ -209,12 +209,13 @@ struct SQLEnqueueTests {
             ("'test.do.v1', '{}', 'k', backoff => 'now and then'", "22023"),
             ("'test.do.v1', '{}', 'k', backoff => 'fixed 1s 2s'", "22023"),
             ("'test.do.v1', '{\"other\": 1}', 'taken'", "23505"), ("'test.other.v1', '{}', 'taken'", "23505"),
-        ])
-    func refused(_ arguments: String, _ state: String) async throws {
+        ]
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             _ = try await enqueue(ledger, "'test.do.v1', '{}', 'taken'")
-            let error = await #expect(throws: PostgresError.self) { try await enqueue(ledger, arguments) }
-            #expect(error?.sqlState == state)
+            for (arguments, state) in jobs {
+                let error = await #expect(throws: PostgresError.self) { try await enqueue(ledger, arguments) }
+                #expect(error?.sqlState == state, "\(arguments)")
+            }
         }
     }
 

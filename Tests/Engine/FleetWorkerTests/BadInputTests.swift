@@ -8,7 +8,7 @@ import RawAMQP
 import Testing
 
 /// A message that no worker can run.
-struct BadInput: Sendable, CustomTestStringConvertible {
+struct BadInput: Sendable {
     enum Form: Sendable {
         case message(AMQPMessage)
         /// The encoded properties, for values that the client library would reject.
@@ -130,54 +130,56 @@ struct BadInput: Sendable, CustomTestStringConvertible {
 
 @Suite("Bad input", .timeLimit(.minutes(30)))
 struct BadInputTests {
-    @Test("A bad message is dead-lettered with a reason, and other jobs are not affected", arguments: BadInput.all)
-    func deadLettered(input: BadInput) async throws {
+    @Test("A bad message is dead-lettered with a reason, and other jobs are not affected")
+    func deadLettered() async throws {
         let (recorder, api) = (Recorder(), APISubsystem())
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker([Work.definition(recorder)] + api.definitions)
-            try await fleet.enqueue(Work("before"), key: "before")
-            var isRaw = false
-            switch input.form {
-            case .message(let message): try await fleet.publish([message])
-            case .raw(let properties, let body):
-                isRaw = true
-                try await RawPublisher(fleet.place.amqp).publish(
-                    exchange: "gaia.jobs", routingKey: Work.type.name, properties: properties, body: body)
-            }
-            try await fleet.enqueue(Work("after"), key: "after")
-            #expect(try await fleet.mailbox.reply("before").outcome == "succeeded")
-            #expect(try await fleet.mailbox.reply("after").outcome == "succeeded")
+            for (number, input) in BadInput.all.enumerated() {
+                let name: Comment = "\(input.testDescription)"
+                try await fleet.enqueue(Work("before"), key: "before-\(number)")
+                switch input.form {
+                case .message(let message): try await fleet.publish([message])
+                case .raw(let properties, let body):
+                    try await RawPublisher(fleet.place.amqp).publish(
+                        exchange: "gaia.jobs", routingKey: Work.type.name, properties: properties, body: body)
+                }
+                try await fleet.enqueue(Work("after"), key: "after-\(number)")
+                #expect(try await fleet.mailbox.reply("before-\(number)").outcome == "succeeded", name)
+                #expect(try await fleet.mailbox.reply("after-\(number)").outcome == "succeeded", name)
+                check(try await fleet.dead(1)[0], of: input)
 
-            let dead = try await fleet.dead(1)[0]
-            let headers = dead.properties.headers
-            #expect(headers[JobHeader.reason] == .string(input.reason.rawValue))
-            guard case .string(let error)? = headers[JobHeader.error] else {
-                Issue.record("no \(JobHeader.error) among \(headers.keys)")
-                return
+                let news = try await fleet.mailbox.wait(for: "the event") { $0.events.count > number }
+                let event = news.events[number]
+                #expect((event.type, event.errorCode) == ("gaia.job.rejected", input.reason.rawValue), name)
+                // One delivery and one rejection. If the message were delivered again, it would be counted twice.
+                #expect(worker.counters.values.rejected == number + 1, name)
             }
-            #expect(error.contains(input.hint))
-            #expect(headers[JobHeader.worker] == .string("worker-1"))
-            if case .message(let message) = input.form {
-                #expect(headers["x-other"] == .string("kept"))
-                #expect(dead.body == message.body)
-                #expect(
-                    headers[JobHeader.queue]
-                        == .string(FleetBroker.jobsQueue(String(message.routingKey.prefix { $0 != "." }))))
-            }
-            #expect(dead.redelivered == false)
-            #expect(isRaw || dead.properties.persistent)
-
-            let news = try await fleet.mailbox.wait(for: "the event") { !$0.events.isEmpty }
-            #expect(news.events.map(\.type) == ["gaia.job.rejected"])
-            #expect(news.events[0].document["data"]?["error"]?["code"] == .string(input.reason.rawValue))
-
-            // One delivery and one rejection. If the message were delivered again, it would be counted twice.
-            #expect(worker.counters.values.rejected == 1)
-            #expect(recorder.runs.count == 2)
+            #expect(recorder.runs.count == 2 * BadInput.all.count)
             for queue in ["gaia.jobs.test", "gaia.jobs.api"] { #expect(try await fleet.leftover(in: queue) == 0) }
             #expect(try await fleet.place.ready(in: FleetBroker.deadQueue) == 0)
+            #expect(fleet.mailbox.now.events.count == BadInput.all.count)
         }
         await api.close()
+    }
+
+    private func check(_ dead: AMQPDelivery, of input: BadInput) {
+        let name: Comment = "\(input.testDescription)"
+        let headers = dead.properties.headers
+        #expect(headers[JobHeader.reason] == .string(input.reason.rawValue), name)
+        guard case .string(let error)? = headers[JobHeader.error] else {
+            Issue.record("\(input.testDescription): no \(JobHeader.error) among \(headers.keys)")
+            return
+        }
+        #expect(error.contains(input.hint), name)
+        #expect(headers[JobHeader.worker] == .string("worker-1"), name)
+        #expect(dead.redelivered == false, name)
+        guard case .message(let message) = input.form else { return }
+        #expect(headers["x-other"] == .string("kept"), name)
+        #expect(dead.body == message.body, name)
+        #expect(dead.properties.persistent, name)
+        let subsystem = String(message.routingKey.prefix { $0 != "." })
+        #expect(headers[JobHeader.queue] == .string(FleetBroker.jobsQueue(subsystem)), name)
     }
 
     /// Headers that fill a whole frame. The fleet reads none of them.

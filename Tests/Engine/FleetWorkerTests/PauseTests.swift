@@ -114,10 +114,13 @@ struct PauseTests {
         }
     }
 
-    @Test("An invalid scope is rejected", arguments: ["Nonsense", "api.request", ""])
-    func refused(_ scope: String) async throws {
+    @Test("An invalid scope is rejected")
+    func refused() async throws {
+        let scopes = ["Nonsense", "api.request", ""]
         try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
-            #expect(try await gaia(fleet, "pause", scope).0 == 64)
+            for scope in scopes {
+                #expect(try await gaia(fleet, "pause", scope).0 == 64, "\(scope)")
+            }
         }
     }
 }

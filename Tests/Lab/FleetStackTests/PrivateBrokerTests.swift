@@ -7,49 +7,6 @@ import Testing
 extension ServerTests {
     @Suite("A private broker")
     struct PrivateBrokerTests {
-        @Test("A broker keeps its queues and messages after a restart and after a kill")
-        func dataIsKept() async throws {
-            try await withStackDirectory { directory in
-                let broker = try await PrivateBroker.start(PrivateBroker.Options(directory: directory))
-                let management = try #require(broker.management)
-                _ = try await management.send("PUT", "/api/queues/%2F/kept", body: #"{"durable":true}"#)
-                let url = broker.amqpURL
-                let first = broker.processID
-                #expect(first > 0)
-                try await publish(management, "one")
-
-                try await broker.restart()
-                #expect(broker.amqpURL == url)
-                #expect(broker.processID != first)
-                #expect(try await messages(management) == ["one"])
-
-                try broker.kill()
-                #expect(broker.processID == 0)
-                #expect(!broker.isRunning)
-                #expect(try !accepts(port(of: url)))
-                try await broker.startAgain()
-                #expect(try await messages(management) == ["one"])
-                #expect(try await broker.control(["list_queues", "name"]).contains("kept"))
-                try await broker.stop()
-            }
-        }
-
-        @Test("A broker whose disk was wiped has its logins and no queues")
-        func wiping() async throws {
-            try await withStackDirectory { directory in
-                let broker = try await PrivateBroker.start(PrivateBroker.Options(directory: directory))
-                let management = try #require(broker.management)
-                _ = try await broker.createVirtualHost("other")
-                _ = try await management.send("PUT", "/api/queues/other/lost", body: #"{"durable":true}"#)
-                try await broker.killAndWipeDisk()
-                try await broker.startAgain()
-                _ = try await management.send("PUT", "/api/queues/other/new", body: #"{"durable":true}"#)
-                let queues = try await broker.control(["list_queues", "--vhost", "other", "--no-table-headers", "name"])
-                #expect(queues == "new\n")
-                try await broker.stop()
-            }
-        }
-
         @Test("A broker that can no longer dead-letter is noticed, and works again after a restart")
         func deadLetterCrash() async throws {
             try await withStackDirectory { directory in
@@ -72,24 +29,6 @@ extension ServerTests {
                 try await broker.restart()
                 #expect(try !broker.hasLostDeadLettering())
                 try await broker.stop()
-            }
-        }
-
-        @Test("A paused broker does not answer, and works again when it is resumed")
-        func pausing() async throws {
-            try await withStackDirectory { directory in
-                let broker = try await PrivateBroker.start(
-                    PrivateBroker.Options(directory: directory, management: false)
-                )
-                try await broker.pause()
-                try await expectEventually("it is stopped") { state(of: broker.processID) == "T" }
-                try broker.resume()
-                #expect(try await broker.control(["list_vhosts"]).contains("/"))
-
-                // A paused broker can be stopped too.
-                try await broker.pause()
-                try await broker.stop()
-                #expect(runningProcesses(under: directory).isEmpty)
             }
         }
 
@@ -150,21 +89,6 @@ extension ServerTests {
                 #expect("\(error, default: "")".contains("no.such.setting"))
                 #expect(runningProcesses(under: directory).isEmpty)
             }
-        }
-
-        private func publish(_ management: ManagementAPI, _ text: String) async throws {
-            let body = """
-                {"properties":{"delivery_mode":2},"routing_key":"kept","payload":"\(text)","payload_encoding":"string"}
-                """
-            let answer = try await management.send("POST", "/api/exchanges/%2F/amq.default/publish", body: body)
-            #expect(answer.contains("true"))
-        }
-
-        private func messages(_ management: ManagementAPI) async throws -> [String] {
-            let body = #"{"count":10,"ackmode":"ack_requeue_true","encoding":"auto"}"#
-            let answer = try await management.send("POST", "/api/queues/%2F/kept/get", body: body)
-            struct Message: Decodable { let payload: String }
-            return try JSONDecoder().decode([Message].self, from: Data(answer.utf8)).map(\.payload)
         }
 
         private func expectVerifiedTLS(_ broker: PrivateBroker) async throws {

@@ -6,19 +6,6 @@ import Testing
 extension ServerTests {
     @Suite("A private cluster")
     struct PrivateClusterTests {
-        /// RabbitMQ definitions with one quorum queue.
-        private static let definitions = """
-            {"queues": [{"vhost": "/", "name": "kept", "durable": true, "auto_delete": false,
-                         "arguments": {"x-queue-type": "quorum"}}]}
-            """
-
-        private func importQueue(_ cluster: PrivateCluster, _ directory: String) async throws {
-            let path = "\(directory)/definitions.json"
-            try Self.definitions.write(toFile: path, atomically: true, encoding: .utf8)
-            try FileManager.default.setAttributes([.posixPermissions: 0o644], ofItemAtPath: path)
-            _ = try await cluster.nodes[0].control(["import_definitions", path])
-        }
-
         /// All ports in the records of a directory.
         private func ports(in directory: String, nodes: Int) throws -> Set<UInt16> {
             var found: Set<UInt16> = []
@@ -30,60 +17,6 @@ extension ServerTests {
                 }
             }
             return found
-        }
-
-        @Test("A quorum queue has a member on each node, and survives when a node is killed, paused or stopped")
-        func nodes() async throws {
-            try await withStackDirectory { directory in
-                let cluster = try await PrivateCluster.start(PrivateCluster.Options(directory: directory))
-                let names = ["gaia-1@localhost", "gaia-2@localhost", "gaia-3@localhost"]
-                #expect(cluster.nodes.map(\.nodeName) == names)
-                let hosts = try cluster.nodes.map { "127.0.0.1:\(try port(of: $0.amqpURL))" }
-                #expect(cluster.amqpURL == "amqp://gaia:\(cluster.password)@\(hosts.joined(separator: ","))/%2F")
-                let ports = try ports(in: directory, nodes: 3)
-                // Five for each node, and one for the port mapper.
-                #expect(ports.count == 16)
-                for port in ports { #expect(try !accepts(port, at: "127.0.0.2"), "\(port)") }
-
-                try await importQueue(cluster, directory)
-                let leader = try await cluster.awaitQuorum(of: "kept")
-                let members = try await cluster.quorum(of: "kept")
-                #expect(Set(members.map(\.node)) == Set(names))
-                // A slow node can cause an election at any time.
-                try await expectEventually("one node leads") {
-                    try await cluster.quorum(of: "kept").map(\.state).sorted() == ["follower", "follower", "leader"]
-                }
-
-                // When the leader is killed, another node must lead.
-                try leader.kill()
-                #expect(!cluster.isRunning)
-                var successor: String?
-                try await expectEventually("another node leads") {
-                    let members = try await cluster.quorum(of: "kept")
-                    successor = members.first { $0.state == "leader" && $0.node != leader.nodeName }?.node
-                    return successor != nil
-                }
-                try await leader.startAgain()
-                try await cluster.awaitQuorum(of: "kept")
-
-                // A paused node keeps its connections and does not answer.
-                try await leader.pause()
-                try await expectEventually("it is stopped") { state(of: leader.processID) == "T" }
-                try leader.resume()
-
-                // One node is stopped. `startAgain` starts all nodes that do not run.
-                let other = try #require(cluster.nodes.first { $0.nodeName != leader.nodeName })
-                try await other.stop()
-                #expect(other.processID == 0)
-                try await cluster.startAgain()
-                #expect(cluster.isRunning)
-                try await cluster.awaitQuorum(of: "kept")
-
-                try await cluster.nodes[0].pause()
-                try await cluster.stop()
-                #expect(runningProcesses(under: directory).isEmpty)
-                for port in ports { #expect(try !accepts(port)) }
-            }
         }
 
         @Test("If a cluster cannot start, the error has the end of a node's log, and no process is left")

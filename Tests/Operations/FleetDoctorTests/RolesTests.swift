@@ -79,18 +79,19 @@ struct RolesTests {
         }
     }
 
-    @Test(
-        "Only the owner can change the schema",
-        arguments: LedgerRoles.Part.allCases.filter { ![.owner, .runtime, .reader].contains($0) })
-    func noDDL(_ part: LedgerRoles.Part) async throws {
+    @Test("Only the owner can change the schema")
+    func noDDL() async throws {
+        let parts = LedgerRoles.Part.allCases.filter { ![.owner, .runtime, .reader].contains($0) }
         try await LedgerRoles.use { roles in
-            let database = try roles.database(part)
-            for sql in [
-                "create table gaia.more (x int)", "create schema more", "drop table gaia.waiter",
-                "alter table gaia.job add column more int", "truncate gaia.waiter",
-                "create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb language sql as 'select $1'",
-            ] {
-                #expect(try await isRefused(Self.writable + sql, database), "\(part): \(sql)")
+            for part in parts {
+                let database = try roles.database(part)
+                for sql in [
+                    "create table gaia.more (x int)", "create schema more", "drop table gaia.waiter",
+                    "alter table gaia.job add column more int", "truncate gaia.waiter",
+                    "create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb language sql as 'select $1'",
+                ] {
+                    #expect(try await isRefused(Self.writable + sql, database), "\(part): \(sql)")
+                }
             }
         }
     }
