@@ -25,6 +25,30 @@ struct TidyTests {
         }
     }
 
+    @Test("The short run has each test that docs/guarantees.md names")
+    func guarantees() throws {
+        func isLong(_ text: String) -> Bool { text.contains(".long,") || text.contains(".long)") }
+        let paths = try FileManager.default.subpathsOfDirectory(atPath: "\(packageRoot)/Tests")
+        let page = try String(contentsOfFile: "\(packageRoot)/docs/guarantees.md", encoding: .utf8)
+        for (name, file, function) in page.matches(of: #/`(\w+Tests)(?:\.(\w+))?`/#).map(\.output) {
+            // The attributes of a suite or a test are in the same paragraph as its name.
+            let paragraphs = try paths.filter { $0.hasSuffix("/\(file).swift") }.flatMap {
+                try String(contentsOfFile: "\(packageRoot)/Tests/\($0)", encoding: .utf8).components(
+                    separatedBy: "\n\n")
+            }
+            var isSuiteLong = false
+            var tests = 0
+            for paragraph in paragraphs {
+                let parts = paragraph.components(separatedBy: "@Test")
+                if parts[0].contains("@Suite") { isSuiteLong = isLong(parts[0]) }
+                guard parts.count > 1, function.map({ parts[1].contains("func \($0)(") }) ?? true else { continue }
+                tests += 1
+                #expect(!isLong(parts[1]) && !isSuiteLong, "\(name) must not be marked as long")
+            }
+            #expect(tests > 0, "\(name) does not exist")
+        }
+    }
+
     @Test("Pages, commands and docs say 'discarded' for that state", arguments: ["Sources", "docs", "configs"])
     func words(name: String) throws {
         let words = ["failed job", "jobs failed", "jobs that failed", "job has failed for", "failed/s", "fail/s"]
