@@ -25,7 +25,7 @@ struct BreakableBroker: SuiteTrait, TestScoping {
 }
 
 /// The broker crashes, hangs and raises alarms. The tests run one after another.
-@Suite(BreakableBroker(), .serialized, .timeLimit(.minutes(30))) struct DisruptionTests {
+@Suite(.long, BreakableBroker(), .serialized, .timeLimit(.minutes(30))) struct DisruptionTests {
     private let broker: PrivateBroker
     private let topology = AMQPTopology(queues: [.quorum("q")])
 

@@ -7,7 +7,9 @@ extension ServerTests {
     @Suite("Load")
     struct LoadTests {
 
-        @Test("Thousands of requests run concurrently, on new and on pooled connections", arguments: [1000, 2000])
+        @Test(
+            "Thousands of requests run concurrently, on new and on pooled connections",
+            arguments: [1000, 2000].firstUnlessLong)
         func concurrency(count: Int) async throws {
             try await TestServer.with { server async throws in
                 try await withClient(

@@ -35,7 +35,7 @@ struct RunTests {
         }
     }
 
-    @Test("Ten gigabytes of output are counted in less than 16 MiB of memory")
+    @Test("Ten gigabytes of output are counted in less than 16 MiB of memory", .long)
     func flood() async throws {
         // In a separate process, so that other tests do not use its memory.
         await #expect(processExitsWith: .success) {

@@ -58,7 +58,7 @@ struct RightsTests {
         }
     }
 
-    @Test("gaia web can enqueue a job and receive its result, and erase a person from dead letters")
+    @Test("gaia web can enqueue a job and receive its result, and erase a person from dead letters", .long)
     func http() async throws {
         try await use { guarded in
             try await guarded.importing(guarded.definitions.topology)
@@ -217,7 +217,7 @@ struct RightsTests {
         }
     }
 
-    @Test("If the topology is missing, a worker says what to create, and starts when it exists")
+    @Test("If the topology is missing, a worker says what to create, and starts when it exists", .long)
     func missing() async throws {
         try await use { guarded in
             let settings = ["GAIA_AMQP_URL": try guarded.url(.worker)]
@@ -240,7 +240,7 @@ struct RightsTests {
         }
     }
 
-    @Test("The limits of queues are policies that reject new messages and never drop old ones")
+    @Test("The limits of queues are policies that reject new messages and never drop old ones", .long)
     func limits() async throws {
         try await use { guarded in
             try await guarded.importing(guarded.definitions.topology)
@@ -315,7 +315,7 @@ struct DefinitionsTests {
         #expect(wrong.status == .exited(64))
     }
 
-    @Test("rabbitmqctl can import them, users without a password cannot log in, and a second import works")
+    @Test("rabbitmqctl can import them, users without a password cannot log in, and a second import works", .long)
     func imported() async throws {
         let directory = temporaryDirectory("definitions")
         let broker = try await PrivateBroker.start(PrivateBroker.Options(directory: directory, management: false))

@@ -352,7 +352,7 @@ struct ConfigurationFuzzTests {
                 "-0", "0x10", "0o7", "1e9",
                 "99999999999999999999", "\u{FEFF}", "\u{85}", "é", "e\u{301}", "\u{1B}[2J", "=", ",",
             ] + allSettings.flatMap { $0.key.split(separator: ".").map(String.init) }
-        try await Fuzz.check("YAML", 3_000) { random in
+        try await Fuzz.check("YAML", isLongRun ? 3_000 : 300) { random in
             var yaml = "# Settings\n"
             for _ in 0..<3 {
                 let setting = random.pick(allSettings)

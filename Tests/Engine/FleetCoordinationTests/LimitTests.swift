@@ -11,7 +11,7 @@ import Testing
 /// Tests `context.limits` with workers in this process.
 @Suite("Limits in handlers", .timeLimit(.minutes(30)))
 struct HandlerLimitTests {
-    @Test("Jobs on four workers share a rate limit, and none is lost")
+    @Test("Jobs on four workers share a rate limit, and none is lost", .long)
     func rate() async throws {
         let used = ObservedValue<[ContinuousClock.Instant]>([])
         let definition = Work.definition(Recorder()) { work, context in
@@ -106,7 +106,8 @@ struct HandlerLimitTests {
     }
 
     @Test(
-        "Jobs that wait for a limit leave their slots to others, and run when it is lifted", arguments: [true, false])
+        "Jobs that wait for a limit leave their slots to others, and run when it is lifted", .long,
+        arguments: [true, false])
     func slots(isRate: Bool) async throws {
         let (holds, gate) = (Gate(), Gate())
         let definition = Work.definition(Recorder(), retry: RetryPolicy(attemptsMax: 1)) { work, context in
@@ -232,7 +233,7 @@ struct SubjectEventTests {
         }
     }
 
-    @Test("The delay of a job does not count as slow")
+    @Test("The delay of a job does not count as slow", .long)
     func later() async throws {
         let definition = Work.definition(Recorder())
         try await TestFleet.use(
@@ -284,7 +285,7 @@ struct LimitCrashTests {
         }
     }
 
-    @Test("Four workers share a rate limit, even when one of them is killed")
+    @Test("Four workers share a rate limit, even when one of them is killed", .long)
     func rate() async throws {
         let (rate, count) = (100.0, 500)
         try await TestFleet.use(workers: 0) { fleet in

@@ -65,7 +65,9 @@ struct HandlerLockTests {
         }
     }
 
-    @Test("A lock or a permit that a late copy of a failed request has taken is released", arguments: [true, false])
+    @Test(
+        "A lock or a permit that a late copy of a failed request has taken is released", .long,
+        arguments: [true, false])
     func lateRequest(isLock: Bool) async throws {
         let definition = Work.definition(Recorder(), retry: .never) { work, context in
             if isLock { return try await context.withLock("one", within: testTimeout) { _ in work.text } }
@@ -143,7 +145,7 @@ struct HandlerLockTests {
         }
     }
 
-    @Test("Jobs on a draining worker still get their locks, and release them")
+    @Test("Jobs on a draining worker still get their locks, and release them", .long)
     func drained() async throws {
         let recorder = Recorder()
         let definition = Work.definition(recorder) { work, context in
@@ -303,7 +305,7 @@ struct LockCrashTests {
         }
     }
 
-    @Test("After an operator breaks a lock, its holder cannot write with the old token")
+    @Test("After an operator breaks a lock, its holder cannot write with the old token", .long)
     func forced() async throws {
         try await play { scene, _ in
             func gaia(_ arguments: String...) async throws -> (status: ChildProcess.ExitStatus, output: String) {
@@ -347,7 +349,7 @@ struct LockCrashTests {
 }
 
 /// Runs the examples from docs/how-to/locks.md and docs/examples exactly as they are written.
-@Suite("Examples of locks", .timeLimit(.minutes(30)))
+@Suite("Examples of locks", .long, .timeLimit(.minutes(30)))
 struct LockExampleTests {
     @Test("The psql session in docs/how-to/locks.md works, and its write is guarded")
     func session() async throws {

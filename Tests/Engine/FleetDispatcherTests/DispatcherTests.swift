@@ -27,7 +27,7 @@ struct DispatcherTests {
         answer.document["jobs"]?.array?.map { $0["status"]?.string } ?? []
     }
 
-    @Test("Jobs from SQL that are too large for a message are published once, rejected, and do not block others")
+    @Test("Jobs from SQL that are too large for a message are published once, rejected, and do not block others", .long)
     func unsendable() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(Recorder())]) { fleet in
             try await fleet.place.withPool { pool in
@@ -47,7 +47,7 @@ struct DispatcherTests {
         }
     }
 
-    @Test("Due jobs for a full queue do not block other subsystems, and are published when there is room")
+    @Test("Due jobs for a full queue do not block other subsystems, and are published when there is room", .long)
     func fullQueue() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(Recorder())]) { fleet in
             let full = FleetBroker.jobsQueue("full")
@@ -176,7 +176,7 @@ struct DispatcherTests {
 
     @Test(
         "A malformed request is dead-lettered and reported",
-        arguments: ["no JSON", "[]", #"{"jobs": 5}"#, #"{"jobs": [], "more": 1}"#, ""])
+        arguments: ["no JSON", "[]", #"{"jobs": 5}"#, #"{"jobs": [], "more": 1}"#, ""].firstUnlessLong)
     func malformed(body: String) async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await request(body, "bad", to: fleet)
@@ -295,7 +295,7 @@ struct DispatcherTests {
         }
     }
 
-    @Test("If a queue is deleted while no worker runs, jobs in the ledger are not lost")
+    @Test("If a queue is deleted while no worker runs, jobs in the ledger are not lost", .long)
     func deletedUnseen() async throws {
         let recorder = Recorder()
         let jobs = 50
@@ -315,7 +315,8 @@ struct DispatcherTests {
     }
 
     @Test(
-        "If a deleted queue has new jobs before a worker starts, its old jobs are not lost", arguments: [false, true])
+        "If a deleted queue has new jobs before a worker starts, its old jobs are not lost", .long,
+        arguments: [false, true])
     func deletedAndRefilled(isDispatcherStarted: Bool) async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { (fleet: TestFleet) async throws -> Void in
             try await enqueue(1, in: fleet)

@@ -17,7 +17,7 @@ struct KnownTypesTests {
     }
 
     @Test(
-        "A misspelt subsystem or type is rejected on every way to enqueue, with the closest known type",
+        "A misspelt subsystem or type is rejected on every way to enqueue, with the closest known type", .long,
         arguments: ["tests.work.v1", "test.wok.v1"])
     func misspelt(type: String) async throws {
         try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { http in
@@ -113,7 +113,7 @@ struct KnownTypesTests {
         }
     }
 
-    @Test("A subsystem is known after its first worker has started, even when that worker has stopped")
+    @Test("A subsystem is known after its first worker has started, even when that worker has stopped", .long)
     func ownSubsystem() async throws {
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { fleet in
             let environment = fleet.place.environment
@@ -158,7 +158,7 @@ struct KnownTypesTests {
         }
     }
 
-    @Test("Jobs of a declared subsystem are accepted before its first worker has started")
+    @Test("Jobs of a declared subsystem are accepted before its first worker has started", .long)
     func declared() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             func enqueue() async throws -> (status: Int32?, output: String) {

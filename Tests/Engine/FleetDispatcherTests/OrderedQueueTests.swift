@@ -97,7 +97,7 @@ struct OrderedQueueTests {
         }
     }
 
-    @Test("A job whose key stays in an open transaction is dead-lettered when its group would stop all others")
+    @Test("A job whose key stays in an open transaction is dead-lettered when its group would stop all others", .long)
     func fullWindow() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(Recorder())]) { fleet in
             try await fleet.store.setMode(.fair, of: "test")
@@ -161,7 +161,7 @@ struct OrderedQueueTests {
         }
     }
 
-    @Test("Without the broker, the leader stages jobs into the backlog and removes cancelled ones")
+    @Test("Without the broker, the leader stages jobs into the backlog and removes cancelled ones", .long)
     func withoutBroker() async throws {
         try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
             let port = try #require(URLComponents(string: fleet.place.amqpURL)?.port)

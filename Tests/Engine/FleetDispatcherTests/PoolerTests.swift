@@ -71,7 +71,7 @@ struct PoolerTests {
         }
     }
 
-    @Test("Locks use the direct URL, and the fleet starts and goes on while only that URL fails")
+    @Test("Locks use the direct URL, and the fleet starts and goes on while only that URL fails", .long)
     func directURL() async throws {
         try await TestFleet.behind(.transaction) { fleet, programs in
             let link = try await FaultyLink.start(to: fleet.serverPort)
@@ -96,7 +96,7 @@ struct PoolerTests {
         }
     }
 
-    @Test("A dispatcher leads with a lease while the server has no room for its session")
+    @Test("A dispatcher leads with a lease while the server has no room for its session", .long)
     func fullServer() async throws {
         try await TestFleet.use(workers: 0) { (fleet: TestFleet) async throws -> Void in
             let role = "limited_\(UInt32.random(in: 0 ... .max))"
@@ -121,7 +121,7 @@ struct PoolerTests {
         }
     }
 
-    @Test("A direct URL that leads to a pooler or to another database is refused")
+    @Test("A direct URL that leads to a pooler or to another database is refused", .long)
     func wrongDirectURL() async throws {
         try await TestFleet.behind(.transaction) { fleet, programs in
             let wrong = [

@@ -36,7 +36,7 @@ extension TestFleet {
 /// Messages that are lost, and messages that are only slow.
 @Suite("Comparing the ledger with the broker", .timeLimit(.minutes(30)))
 struct ComparisonTests {
-    @Test("Lost jobs are found in a queue that is never empty, and no other job is published again")
+    @Test("Lost jobs are found in a queue that is never empty, and no other job is published again", .long)
     func busyQueue() async throws {
         let (recorder, turns) = (Recorder(), ObservedValue(0))
         // One job at a time, and only when the test has published another.
@@ -74,7 +74,7 @@ struct ComparisonTests {
         }
     }
 
-    @Test("Jobs that a busy worker holds are not lost, although their queue is empty")
+    @Test("Jobs that a busy worker holds are not lost, although their queue is empty", .long)
     func prefetched() async throws {
         let gate = Gate()
         let waiting = Work.definition(Recorder(), timeout: .seconds(3_600)) { _, _ in
@@ -99,7 +99,7 @@ struct ComparisonTests {
         }
     }
 
-    @Test("gaia job republish finds lost jobs without a leader, and explain says only what it has checked")
+    @Test("gaia job republish finds lost jobs without a leader, and explain says only what it has checked", .long)
     func command() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { (fleet: TestFleet) async throws -> Void in
             try await fleet.enqueueBySQL("k", 3)

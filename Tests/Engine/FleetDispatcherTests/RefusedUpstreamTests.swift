@@ -63,7 +63,9 @@ struct RefusedUpstreamTests {
         static let schema = JSONSchema.inferred(from: Work.self)
     }
 
-    @Test("They are refused for every reason and in any order, and the other jobs run", arguments: Entrance.allCases)
+    @Test(
+        "They are refused for every reason and in any order, and the other jobs run",
+        arguments: Entrance.allCases.firstUnlessLong)
     func reasons(_ entrance: Entrance) async throws {
         let typed = JobDefinition(Typed.self) { (_: Typed, _: JobContext) async throws -> Void in }
         try await HTTPFleet.use(definitions: [Work.definition(Recorder()), typed]) { web in
@@ -114,7 +116,7 @@ struct RefusedUpstreamTests {
         }
     }
 
-    @Test("A file counts as one request, also if it is too large for one")
+    @Test("A file counts as one request, also if it is too large for one", .long)
     func largeFile() async throws {
         try await HTTPFleet.use(definitions: [Work.definition(Recorder()) { _, _ in "" }]) { web in
             try await web.fleet.enqueue(Work("a"), key: "charge")
@@ -129,7 +131,7 @@ struct RefusedUpstreamTests {
         }
     }
 
-    @Test("A handler that enqueues many jobs together with their upstream job enqueues none")
+    @Test("A handler that enqueues many jobs together with their upstream job enqueues none", .long)
     func fanOut() async throws {
         let splitting = Work.definition(Recorder()) { work, context in
             guard context.key == "root" else { return work.text }

@@ -13,7 +13,7 @@ struct StoredResultTests {
 
     @Test(
         "Everybody who waits hears of a cancellation during a pause, wherever the job is",
-        arguments: [Work.type.name, "test", Pauses.fleet])
+        arguments: [Work.type.name, "test", Pauses.fleet].firstUnlessLong)
     func paused(_ scope: String) async throws {
         let recorder = Recorder()
         try await HTTPFleet.use(workers: 0) { web in
@@ -87,7 +87,7 @@ struct StoredResultTests {
         }
     }
 
-    @Test("Results that a full queue refuses are published later, and do not hold up others")
+    @Test("Results that a full queue refuses are published later, and do not hold up others", .long)
     func refused() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await fleet.store.remember(subsystems: ["full"])

@@ -67,7 +67,7 @@ struct WorkflowTests {
         }
     }
 
-    @Test("Handlers fan out on two levels, also in a second attempt, and the report runs once after all of them")
+    @Test("Handlers fan out on two levels, also in a second attempt, and the report runs once after all of them", .long)
     func fanOut() async throws {
         let recorder = Recorder()
         let splitting = Work.definition(recorder) { work, context in
@@ -99,7 +99,7 @@ struct WorkflowTests {
         }
     }
 
-    @Test("A blocked job has an event; explain, tree and its page say why; dropping the upstream job cancels it")
+    @Test("A blocked job has an event; explain, tree and its page say why; dropping the upstream job cancels it", .long)
     func blocked() async throws {
         let deciding = Work.definition(Recorder()) { work, _ in
             if work.text == "fail" { throw JobFailure(.permanent, code: "broken", message: "it broke") }
@@ -164,7 +164,9 @@ struct WorkflowTests {
         }
     }
 
-    @Test("The last job of a batch runs although a message was dead-lettered, and a job that needs that one is blocked")
+    @Test(
+        "The last job of a batch runs although a message was dead-lettered, and a job that needs that one is blocked",
+        .long)
     func deadLettered() async throws {
         let counting = Work.definition(Recorder()) { _, context in
             var states: [String] = []
@@ -197,7 +199,7 @@ struct WorkflowTests {
         }
     }
 
-    @Test("If 'gaia dead replay' is killed when it notes the replay, the message has been published")
+    @Test("If 'gaia dead replay' is killed when it notes the replay, the message has been published", .long)
     func killedReplay() async throws {
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { fleet in
             try await fleet.enqueue([Job(type: Work.type, key: "bad", payload: Array(#"{"text": 1}"#.utf8))])
@@ -240,7 +242,7 @@ struct WorkflowTests {
     }
 
     @Test(
-        "Wherever the leader is killed, each downstream job runs once, after its upstream jobs",
+        "Wherever the leader is killed, each downstream job runs once, after its upstream jobs", .long,
         arguments: [false, true])
     func killedLeader(commits: Bool) async throws {
         // Each write of the leader on the way of a job "…-next", and what its upstream job does to cause that write.

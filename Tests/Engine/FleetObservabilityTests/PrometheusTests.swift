@@ -178,7 +178,8 @@ struct PrometheusTests {
     }
 
     @Test(
-        "With data from a real fleet, Prometheus has every metric for the alerts and answers every dashboard query. When the fleet is killed, the stat panels show it"
+        "With data from a real fleet, Prometheus has every metric for the alerts and answers every dashboard query. When the fleet is killed, the stat panels show it",
+        .long
     )
     func live() async throws {
         let directory = "/tmp/gaia-monitored-\(UUID().uuidString)"

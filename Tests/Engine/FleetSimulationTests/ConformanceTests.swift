@@ -1,12 +1,13 @@
 import FleetModel
 import FleetStore
+import TestSupport
 import Testing
 
 /// The simulation is only useful if its model of the ledger is correct. So these tests execute random statements on the model and
 /// on the database. Both must give the same answers and end with the same rows.
 @Suite("Conformance of the ledger model", .timeLimit(.minutes(30)))
 struct ConformanceTests {
-    static let sequences: UInt64 = 60
+    static let sequences: UInt64 = isLongRun ? 60 : 10
     static let steps = 80
     /// A bug in the model must be noticed within this many sequences.
     static let sequencesForMutant: UInt64 = 20_000
@@ -24,7 +25,7 @@ struct ConformanceTests {
     }
 
     /// Otherwise the test above would not prove anything about the rule that the mutant breaks.
-    @Test("A planted bug in the model is noticed")
+    @Test("A planted bug in the model is noticed", .long)
     func tells() async throws {
         try await RealLedger.with { real in
             for mutant in Mutant.allCases where mutant.isOfTheLedger {

@@ -1,15 +1,17 @@
 import FleetModel
 import Glibc
+import TestSupport
 import Testing
 
 @Suite("Simulation of a failing fleet", .timeLimit(.minutes(30)))
 struct SimulationTests {
     /// The number of worlds to simulate.
-    static let worlds = getenv("GAIA_SIMULATION_WORLDS").flatMap { UInt64(String(cString: $0)) } ?? 2_000
+    static let worlds =
+        getenv("GAIA_SIMULATION_WORLDS").flatMap { UInt64(String(cString: $0)) } ?? (isLongRun ? 2_000 : 500)
     /// A planted bug must be found within this many worlds.
     static let worldsForMutant: UInt64 = 30_000
 
-    @Test("No rule is broken in thousands of worlds")
+    @Test("No rule is broken in any world")
     func worlds() async {
         let failed = await Self.failures(in: 0..<Self.worlds)
         for seed in failed.prefix(3) { Issue.record("\(Self.report(seed))") }
@@ -27,7 +29,7 @@ struct SimulationTests {
         if outcome.violation != nil { Issue.record("\(Self.report(seed))") }
     }
 
-    @Test("The simulation finds a planted bug", arguments: Mutant.allCases)
+    @Test("The simulation finds a planted bug", .long, arguments: Mutant.allCases)
     func plantedBug(_ mutant: Mutant) throws {
         // Ordinary plans too seldom set the clock back at the one moment that this bug needs.
         func plan(_ seed: UInt64) -> Plan {
@@ -48,7 +50,7 @@ struct SimulationTests {
     }
 
     /// Otherwise a rule might hold only because nothing ever tested it.
-    @Test("Every kind of event occurs")
+    @Test("Every kind of event occurs", .long)
     func occasions() {
         var facts: Set<History.Fact> = []
         var answers: Set<Int64> = []
@@ -64,16 +66,17 @@ struct SimulationTests {
 
     @Test("The same seed gives the same history, and other seeds give others")
     func oneHistory() {
+        let seeds: Range<UInt64> = 0..<(isLongRun ? 200 : 20)
         var hashes: Set<UInt64> = []
-        for seed in UInt64(0)..<200 {
+        for seed in seeds {
             let history = World(Plan(seed: seed)).run().history
             #expect(World(Plan(seed: seed)).run().history.hash == history.hash, "seed \(seed)")
             hashes.insert(history.hash)
         }
-        #expect(hashes.count == 200)
+        #expect(hashes.count == seeds.count)
     }
 
-    @Test("A failing plan is shrunk while it still breaks the same rule")
+    @Test("A failing plan is shrunk while it still breaks the same rule", .long)
     func shrinks() throws {
         let mutants: Set<Mutant> = [.ackBeforeCommit]
         let plans = (UInt64(0)..<1_000).lazy.map { Plan(seed: $0) }.filter {

@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import TestSupport
 import Testing
 
 @Suite("Searching for jobs")
@@ -17,7 +18,7 @@ struct JobSearchTests {
         update gaia.job set state = 'indeterminate' where key = 'k-5';
         """
 
-    @Test("Steps without time lead to every match once, in the order of creation", arguments: [false, true])
+    @Test("Steps without time lead to every match once, in the order of creation", .long, arguments: [false, true])
     func walk(oldestFirst: Bool) async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(Self.jobs)
@@ -53,7 +54,7 @@ struct JobSearchTests {
         }
     }
 
-    @Test("A search says when its time ran out, and counts only what its caller can see")
+    @Test("A search says when its time ran out, and counts only what its caller can see", .long)
     func coverage() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(Self.jobs)

@@ -18,7 +18,7 @@ struct LockOrderTests {
 
     /// A wrong order causes deadlocks in each run. A right one can cause one in rare runs, because PostgreSQL can wait despite
     /// `skip locked`: see "The order of locks" in docs/architecture.md. So one of two runs must have none.
-    @Test("Overlapping batches in any order, through all statements at once, lock rows in the same order")
+    @Test("Overlapping batches in any order, through all statements at once, lock rows in the same order", .long)
     func noDeadlock() async throws {
         if try await Self.deadlocks() > 0 { #expect(try await Self.deadlocks() == 0) }
     }

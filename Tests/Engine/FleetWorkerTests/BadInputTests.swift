@@ -5,6 +5,7 @@ import FleetModel
 import FleetTestKit
 import FleetWorker
 import RawAMQP
+import TestSupport
 import Testing
 
 /// A message that no worker can run.
@@ -220,7 +221,7 @@ struct BadInputTests {
         }
     }
 
-    @Test("Jobs and requests work even if the broker has made their headers larger than a frame")
+    @Test("Jobs and requests work even if the broker has made their headers larger than a frame", .long)
     func grownHeaders() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(Recorder())]) { fleet in
             for (queue, exchange) in [("slow-jobs", FleetBroker.jobsExchange), ("slow", FleetBroker.enqueueExchange)] {
@@ -280,7 +281,7 @@ struct BadInputTests {
         }
     }
 
-    @Test("The broker dead-letters a message that is too large for the client, and other jobs are not affected")
+    @Test("The broker dead-letters a message that is too large for the client, and other jobs are not affected", .long)
     func overTheClientsCap() async throws {
         let recorder = Recorder()
         try await TestFleet.use(workers: 0) { fleet in

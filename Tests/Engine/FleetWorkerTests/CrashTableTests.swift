@@ -198,14 +198,15 @@ struct CrashTableTests {
         }
     }
 
-    @Test("A job that kills its workers is discarded after three losses, and 999 other jobs succeed")
+    @Test("A job that kills its workers is discarded after three losses, and the other jobs succeed")
     func poison() async throws {
         try await HTTPTarget.use(answer: { _ in 200 }) { target in
             try await TestFleet.use(workers: 0) { fleet in
                 try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                     let dispatcher = try await programs.serve("dispatcher", "dispatcher")
-                    let neighbours = (1...999).map { "innocent-\($0)" }
-                    let keys = neighbours[..<500] + ["poison"] + neighbours[500...]
+                    let half = isLongRun ? 500 : 50
+                    let neighbours = (1..<2 * half).map { "innocent-\($0)" }
+                    let keys = neighbours[..<half] + ["poison"] + neighbours[half...]
                     // One worker can hold all of them.
                     let poisoned = ["GAIA_FAULT_POINT": "running:poison", "GAIA_WORKER_SLOTS_DEFAULT": "1000"]
                     // The first worker, which has no jobs yet, declares the queue.

@@ -25,7 +25,7 @@ struct CrashTests {
         }
     }
 
-    @Test("A program that ignores SIGTERM is killed before a lost lease ends", arguments: [false, true])
+    @Test("A program that ignores SIGTERM is killed before a lost lease ends", .long, arguments: [false, true])
     func slowProgram(hasTimedOut: Bool) async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
@@ -171,7 +171,7 @@ struct CrashTests {
         never.open()
     }
 
-    @Test("A second SIGTERM ends a draining worker at once")
+    @Test("A second SIGTERM ends a draining worker at once", .long)
     func secondSignal() async throws {
         let never = Gate()
         try await HTTPTarget.use(answer: holdingFirst(never)) { target in
@@ -240,7 +240,7 @@ struct CrashTests {
         }
     }
 
-    @Test("Jobs that wait behind many suspects do not reach the broker's delivery limit")
+    @Test("Jobs that wait behind many suspects do not reach the broker's delivery limit", .long)
     func manySuspects() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await fleet.store.pool.script(

@@ -51,7 +51,7 @@ struct ParkingTests {
         return try await fleet.store.register(registration, lease: .seconds(3_600))
     }
 
-    @Test("1,000 jobs of a new type succeed in their first attempt, with one old and one new worker")
+    @Test("1,000 jobs of a new type succeed in their first attempt, with one old and one new worker", .long)
     func newType() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let first = try await fleet.addWorker(old)
@@ -122,7 +122,7 @@ struct ParkingTests {
         }
     }
 
-    @Test("The limit is 15 minutes, but does not hold while a live worker has the type")
+    @Test("The limit is 15 minutes, but does not hold while a live worker has the type", .long)
     func limit() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker(old)
@@ -144,7 +144,7 @@ struct ParkingTests {
         }
     }
 
-    @Test("The limit does not hold for a paused type, nor for a payload that only a live worker's schema allows")
+    @Test("The limit does not hold for a paused type, nor for a payload that only a live worker's schema allows", .long)
     func withoutLimit() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker([NarrowWork.definition])
@@ -165,7 +165,7 @@ struct ParkingTests {
         }
     }
 
-    @Test("A full job queue does not delay the parked jobs of another subsystem")
+    @Test("A full job queue does not delay the parked jobs of another subsystem", .long)
     func fullQueue() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             func parked(_ type: JobType, _ key: String) -> AMQPMessage {
@@ -213,7 +213,8 @@ struct ParkingTests {
         }
     }
 
-    @Test("The fleet reports the schema of a live worker, although an old worker has started after it and is gone")
+    @Test(
+        "The fleet reports the schema of a live worker, although an old worker has started after it and is gone", .long)
     func schemaOfLiveWorker() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             func schema() async throws -> String? {
@@ -252,7 +253,7 @@ struct ParkingTests {
         }
     }
 
-    @Test("With equal schemas, an invalid payload is parked only if the releases differ")
+    @Test("With equal schemas, an invalid payload is parked only if the releases differ", .long)
     func equalSchemas() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let worker = try await fleet.addWorker(old) { $0.release = "1" }

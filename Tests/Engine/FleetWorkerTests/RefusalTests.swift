@@ -114,7 +114,7 @@ struct RefusalTests {
         }
     }
 
-    @Test("A worker that cannot claim its jobs is not ready and says why, until it can claim them again")
+    @Test("A worker that cannot claim its jobs is not ready and says why, until it can claim them again", .long)
     func stalled() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in

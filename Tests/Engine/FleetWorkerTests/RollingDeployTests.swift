@@ -62,7 +62,7 @@ struct RollingDeployTests {
         return lines.filter { $0.hasPrefix("r-old ") || $0.hasPrefix("r-new ") }
     }
 
-    @Test("Three workers are replaced one by one under load, and every job succeeds in its first attempt")
+    @Test("Three workers are replaced one by one under load, and every job succeeds in its first attempt", .long)
     func oneByOne() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await RestrictedUsers.use(fleet.place, subsystems: ["roll"]) { users in

@@ -13,7 +13,8 @@ struct SharingTests {
         var text = ""
     }
 
-    @Test("A subsystem with a backlog borrows idle slots on four workers, and returns them when others need them")
+    @Test(
+        "A subsystem with a backlog borrows idle slots on four workers, and returns them when others need them", .long)
     func fourWorkers() async throws {
         let recorder = Recorder()
         let (gate, otherGate) = (Gate(), Gate())
@@ -51,7 +52,7 @@ struct SharingTests {
         }
     }
 
-    @Test("A new worker gets its share of jobs at once, and one that stops returns jobs that it has not started")
+    @Test("A new worker gets its share of jobs at once, and one that stops returns jobs that it has not started", .long)
     func joinAndLeave() async throws {
         let recorder = Recorder()
         let gate = Gate()

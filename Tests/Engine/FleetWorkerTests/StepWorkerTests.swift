@@ -84,7 +84,8 @@ struct StepWorkerTests {
     }
 
     @Test(
-        "One slot is enough for concurrent calls, and a caller can catch the failure of one", arguments: [false, true])
+        "One slot is enough for concurrent calls, and a caller can catch the failure of one", .long,
+        arguments: [false, true])
     func calls(isFair: Bool) async throws {
         let caller = Work.definition(Recorder()) { _, context in
             try await withThrowingTaskGroup(of: String.self) { group in
@@ -110,7 +111,7 @@ struct StepWorkerTests {
         }
     }
 
-    @Test("A job that waits keeps its group waiting, and a signal during a pause takes effect after it")
+    @Test("A job that waits keeps its group waiting, and a signal during a pause takes effect after it", .long)
     func groupAndPause() async throws {
         let recorder = Recorder()
         let waiting = Work.definition(recorder) { work, context in
@@ -176,7 +177,7 @@ struct StepWorkerTests {
         }
     }
 
-    @Test("A result is recorded although the job's row was locked for longer than a statement waits")
+    @Test("A result is recorded although the job's row was locked for longer than a statement waits", .long)
     func lockedRow() async throws {
         let (recorder, isLocked, bank) = (Recorder(), Gate(), Bank())
         let charging = Work.definition(recorder) { _, context in

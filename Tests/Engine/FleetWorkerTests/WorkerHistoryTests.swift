@@ -7,7 +7,9 @@ import Testing
 
 @Suite("The history of a worker's jobs", .timeLimit(.minutes(10)))
 struct WorkerHistoryTests {
-    @Test("A worker that stops has counted each job once, and the waits that it knows", arguments: ["fifo", "fair"])
+    @Test(
+        "A worker that stops has counted each job once, and the waits that it knows", .long,
+        arguments: ["fifo", "fair"])
     func counts(mode: String) async throws {
         // A worker that stops has only two seconds to send its counts.
         var total = try await history(mode)

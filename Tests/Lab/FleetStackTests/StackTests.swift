@@ -1,10 +1,11 @@
 import FleetStack
 import Foundation
 import Glibc
+import TestSupport
 import Testing
 
 /// All tests that start servers. They run one after another, since together they would overload the machine and time out.
-@Suite("Servers", .serialized)
+@Suite("Servers", .long, .serialized)
 struct ServerTests {}
 
 extension ServerTests {

@@ -71,7 +71,7 @@ struct CommandRightsTests {
         }
     }
 
-    @Test("Each role can run the commands in the table; errors for others name the needed role")
+    @Test("Each role can run the commands in the table; errors for others name the needed role", .long)
     func table() async throws {
         let rows = try Self.rows()
         try await Bench.use { bench in

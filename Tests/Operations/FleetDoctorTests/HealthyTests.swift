@@ -49,7 +49,9 @@ struct HealthyTests {
         }
     }
 
-    @Test("A session runs a task through gaia web with its restricted user and role, and the doctor finds no problems")
+    @Test(
+        "A session runs a task through gaia web with its restricted user and role, and the doctor finds no problems",
+        .long)
     func web() async throws {
         try await HealthyDeployment.use { deployment in
             let (fleet, place) = (deployment.fleet, deployment.place)
@@ -118,7 +120,7 @@ struct HealthyTests {
         }
     }
 
-    @Test("The exit status is 1 for an error, and for a warning with --strict; each problem has a remedy")
+    @Test("The exit status is 1 for an error, and for a warning with --strict; each problem has a remedy", .long)
     func statuses() async throws {
         try await HealthyDeployment.use { deployment in
             let settings = try environment(deployment, management: deployment.place.stack.managementURL)
@@ -140,7 +142,7 @@ struct HealthyTests {
         }
     }
 
-    @Test("The exit status is 69 if a server cannot be reached, and the others are still checked")
+    @Test("The exit status is 69 if a server cannot be reached, and the others are still checked", .long)
     func unreachable() async throws {
         try await HealthyDeployment.use { deployment in
             var settings = try environment(deployment, management: nil)

@@ -113,7 +113,9 @@ struct RolesTests {
         }
     }
 
-    @Test("The roles get privileges on new tables without running the file again, and running it again changes nothing")
+    @Test(
+        "The roles get privileges on new tables without running the file again, and running it again changes nothing",
+        .long)
     func later() async throws {
         try await LedgerRoles.use { roles in
             try await withPool(try roles.database(.owner)) { pool in
@@ -136,7 +138,7 @@ struct RolesTests {
         }
     }
 
-    @Test("The file changes the owner of a schema that another role has created")
+    @Test("The file changes the owner of a schema that another role has created", .long)
     func handedOver() async throws {
         try await LedgerRoles.use { roles in
             // Give the schema back to the superuser, as in a fleet without roles.

@@ -184,15 +184,23 @@ struct SeededFaultTests {
         }
     }
 
-    @Test("The doctor finds each fault of exchanges and queues, and no other", arguments: SeededFault.ofTopology)
+    @Test(
+        "The doctor finds each fault of exchanges and queues, and no other",
+        arguments: SeededFault.ofTopology.firstUnlessLong)
     func topology(_ seeded: SeededFault) async throws { try await find(seeded) }
 
-    @Test("The doctor finds each fault of users and permissions, and no other", arguments: SeededFault.ofRights)
+    @Test(
+        "The doctor finds each fault of users and permissions, and no other",
+        arguments: SeededFault.ofRights.firstUnlessLong)
     func rights(_ seeded: SeededFault) async throws { try await find(seeded) }
 
-    @Test("The doctor finds each fault of workers and dispatchers, and no other", arguments: SeededFault.ofTheFleet)
+    @Test(
+        "The doctor finds each fault of workers and dispatchers, and no other",
+        arguments: SeededFault.ofTheFleet.firstUnlessLong)
     func fleet(_ seeded: SeededFault) async throws { try await find(seeded) }
 
-    @Test("The doctor finds each fault of the database, and no other", arguments: SeededFault.ofTheDatabase)
+    @Test(
+        "The doctor finds each fault of the database, and no other",
+        arguments: SeededFault.ofTheDatabase.firstUnlessLong)
     func database(_ seeded: SeededFault) async throws { try await find(seeded) }
 }

@@ -2,12 +2,13 @@ import FleetStack
 import FleetStatus
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
 @testable import FleetDoctor
 
 /// Faults that affect a whole server. This suite starts its own servers, so that it does not disturb other tests.
-@Suite("Faults of real servers", .serialized, .timeLimit(.minutes(30)))
+@Suite("Faults of real servers", .long, .serialized, .timeLimit(.minutes(30)))
 struct SeededServerTests {
     /// By default, RabbitMQ's consumer timeout is half an hour.
     private static let starting = Task {

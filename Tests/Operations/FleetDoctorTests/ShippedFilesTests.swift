@@ -2,10 +2,11 @@ import FleetStack
 import FleetTestKit
 import Foundation
 import Glibc
+import TestSupport
 import Testing
 
 /// Tests the server configuration files in `configs/` with real servers.
-@Suite("Server configuration files", .serialized, .timeLimit(.minutes(30)))
+@Suite("Server configuration files", .long, .serialized, .timeLimit(.minutes(30)))
 struct ShippedFilesTests {
     /// The `name = value` lines of a file, as settings for the private servers.
     private func settings(_ file: String) throws -> [String: String] {

@@ -20,7 +20,7 @@ struct BacklogCommandTests {
         }
     }
 
-    @Test("A mode or a weight is refused where it cannot work, and the error says what to do")
+    @Test("A mode or a weight is refused where it cannot work, and the error says what to do", .long)
     func modes() async throws {
         try await HTTPFleet.use(workers: 0, pulled: ["demo"]) { web in
             let (store, local) = (web.fleet.store, Shell(environment: web.fleet.place.environment))
@@ -74,7 +74,7 @@ struct BacklogCommandTests {
         }
     }
 
-    @Test("Subjects and blocked groups are shown to those who can see them, and a skip frees only its own group")
+    @Test("Subjects and blocked groups are shown to those who can see them, and a skip frees only its own group", .long)
     func listAndSkip() async throws {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_HIDDEN_TYPES": "test"]) { web in
             let (store, local) = (web.fleet.store, Shell(environment: web.fleet.place.environment))

@@ -56,7 +56,7 @@ struct DeadTests {
         }
     }
 
-    @Test("Messages with U+0000 or with very large headers do not break any command")
+    @Test("Messages with U+0000 or with very large headers do not break any command", .long)
     func oddMessages() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await fleet.place.withBroker {
@@ -102,7 +102,7 @@ struct DeadTests {
         }
     }
 
-    @Test("A replay of a group starts with one job, and stops if it fails again")
+    @Test("A replay of a group starts with one job, and stops if it fails again", .long)
     func canaries() async throws {
         let status = ObservedValue(404)
         try await use(answer: { _ in status.value }) { fleet, target in
@@ -141,7 +141,7 @@ struct DeadTests {
         }
     }
 
-    @Test("A group is dropped by a bulk action, and only with --yes")
+    @Test("A group is dropped by a bulk action, and only with --yes", .long)
     func dropGroup() async throws {
         try await use(answer: { _ in 404 }) { fleet, target in
             try await fleet.enqueue(["a", "b"].map { call(target, $0) })

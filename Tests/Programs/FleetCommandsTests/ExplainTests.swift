@@ -12,7 +12,7 @@ import Testing
 /// Every answer of `gaia job explain`, each in a real situation.
 @Suite("Explaining a job", .timeLimit(.minutes(30)))
 struct ExplainTests {
-    @Test("All times of a job have one form, whatever time zone the session had that wrote them")
+    @Test("All times of a job have one form, whatever time zone the session had that wrote them", .long)
     func times() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await fleet.store.pool.script(
@@ -88,7 +88,7 @@ struct ExplainTests {
         }
     }
 
-    @Test("Jobs that wait: for a retry, a rate limit, their due time, a dispatcher, or a paused type")
+    @Test("Jobs that wait: for a retry, a rate limit, their due time, a dispatcher, or a paused type", .long)
     func waiting() async throws {
         let recorder = Recorder()
         let deciding = Work.definition(
@@ -129,7 +129,7 @@ struct ExplainTests {
         }
     }
 
-    @Test("Running jobs: with progress, waiting for a lock, or being cancelled")
+    @Test("Running jobs: with progress, waiting for a lock, or being cancelled", .long)
     func running() async throws {
         let recorder = Recorder()
         let gate = Gate()
@@ -170,7 +170,7 @@ struct ExplainTests {
         }
     }
 
-    @Test("A job whose worker was killed, before and after the lease has ended")
+    @Test("A job whose worker was killed, before and after the lease has ended", .long)
     func lost() async throws {
         try await HTTPTarget.use(answer: { _ in 200 }) { target in
             try await TestFleet.use(workers: 0) { fleet in
@@ -192,7 +192,7 @@ struct ExplainTests {
         }
     }
 
-    @Test("Jobs that no worker has claimed: no queue, no consumer, behind others, or dead-lettered")
+    @Test("Jobs that no worker has claimed: no queue, no consumer, behind others, or dead-lettered", .long)
     func unclaimed() async throws {
         let recorder = Recorder()
         try await TestFleet.use(workers: 0) { fleet in

@@ -44,7 +44,7 @@ struct HostileTextTests {
             ["types", hostile], ["pause", hostile],
         ]
 
-    @Test("No command prints control characters or line breaks from jobs, workers or messages")
+    @Test("No command prints control characters or line breaks from jobs, workers or messages", .long)
     func commands() async throws {
         let hostile = Self.hostile
         let gate = Gate()

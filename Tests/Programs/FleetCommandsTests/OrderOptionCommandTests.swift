@@ -19,7 +19,7 @@ struct OrderOptionCommandTests {
         return run.output
     }
 
-    @Test("gaia enqueue and gaia cron set check the options and the mode, and a file keeps its order")
+    @Test("gaia enqueue and gaia cron set check the options and the mode, and a file keeps its order", .long)
     func commands() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             let job = ["--type", Work.type.name, "--payload", #"{"text":"a"}"#]

@@ -20,7 +20,9 @@ struct RemoteCommandTests {
         }
     }
 
-    @Test("Everyday commands need only GAIA_URL and GAIA_TOKEN, print the same, and their changes are under Activity")
+    @Test(
+        "Everyday commands need only GAIA_URL and GAIA_TOKEN, print the same, and their changes are under Activity",
+        .long)
     func everyday() async throws {
         let work = Work.definition(Recorder()) { work, _ in
             if work.text == "fail" { throw JobFailure(.permanent, code: "broken", message: "it is broken") }
@@ -102,7 +104,7 @@ struct RemoteCommandTests {
         try await eventually("the replay to succeed") { try await fleet.job("failed")?.state == "succeeded" }
     }
 
-    @Test("The only cause is listed with all its subgroups, and commands that cannot act on it say why")
+    @Test("The only cause is listed with all its subgroups, and commands that cannot act on it say why", .long)
     func onlyCause() async throws {
         let work = Work.definition(Recorder()) { work, _ in
             if work.text.isEmpty { return "" }

@@ -42,7 +42,7 @@ struct RunCommandTests {
         }
     }
 
-    @Test("A nightly pipeline of 42 jobs is listed, shown, cancelled with one command, and retried")
+    @Test("A nightly pipeline of 42 jobs is listed, shown, cancelled with one command, and retried", .long)
     func nightly() async throws {
         let gate = Gate()
         let pipeline = Work.definition(recorder) { [recorder] work, context in
@@ -160,7 +160,7 @@ struct RunCommandTests {
         }
     }
 
-    @Test("An operator finds a run in Chromium, sees its failure, cancels it and retries it")
+    @Test("An operator finds a run in Chromium, sees its failure, cancels it and retries it", .long)
     func pages() async throws {
         let (isFixed, name) = (ObservedValue(false), "cron/nightly/<img src=x>&\u{202E}")
         let settings = ["GAIA_PAGES_TIMEOUT_MS": "120000"]

@@ -94,7 +94,7 @@ struct StartTests {
         }
     }
 
-    @Test("It waits for a broker that does not answer, and then ends", arguments: commands)
+    @Test("It waits for a broker that does not answer, and then ends", .long, arguments: commands)
     func brokerAbsent(command: String) async throws {
         try await Isolated.use { place in
             let settings = ["GAIA_AMQP_URL": "amqp://gaia:secret@127.0.0.1:1/"]
@@ -121,7 +121,7 @@ struct StartTests {
         }
     }
 
-    @Test("It waits for a database that does not answer, and then ends", arguments: commands)
+    @Test("It waits for a database that does not answer, and then ends", .long, arguments: commands)
     func databaseAbsent(command: String) async throws {
         try await Isolated.use { place in
             let settings = ["GAIA_DATABASE_URL": "postgres://gaia:secret@127.0.0.1:1/gaia"]

@@ -19,7 +19,7 @@ struct StepCommandTests {
         }
     }
 
-    @Test("An operator sees, resolves, replays and wakes jobs with steps", arguments: [false, true])
+    @Test("An operator sees, resolves, replays and wakes jobs with steps", .long, arguments: [false, true])
     func operate(overHTTP: Bool) async throws {
         try await HTTPFleet.use(workers: 0) { web in
             let store = web.fleet.store

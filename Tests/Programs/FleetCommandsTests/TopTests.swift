@@ -16,7 +16,7 @@ struct TopTests {
         try await fleet.enqueue(try keys.map { try Job(NoopParameters(), key: "k-\($0)") })
     }
 
-    @Test("It shows rates, waiting jobs, workers and the leader, in all views and terminal sizes")
+    @Test("It shows rates, waiting jobs, workers and the leader, in all views and terminal sizes", .long)
     func shows() async throws {
         try await TestFleet.use(workers: 0) { fleet in
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
@@ -76,7 +76,7 @@ struct TopTests {
         }
     }
 
-    @Test("It restores the terminal in any case", arguments: ["q", "\u{3}", "TERM", "HUP"])
+    @Test("It restores the terminal in any case", .long, arguments: ["q", "\u{3}", "TERM", "HUP"])
     func restores(_ how: String) async throws {
         try await Isolated.use { place in
             try await PseudoTerminal.use(["top"], environment: place.environment) { terminal in
@@ -94,7 +94,7 @@ struct TopTests {
         }
     }
 
-    @Test("If the database or the broker is down, it says so and shows the last data with their age")
+    @Test("If the database or the broker is down, it says so and shows the last data with their age", .long)
     func outage() async throws {
         let stack = try await TestStack.start("top")
         let servers = try #require(stack.own)
@@ -136,7 +136,7 @@ struct TopTests {
         }
     }
 
-    @Test("It warns if the management plugin rejects its requests, because it cannot show broker alarms then")
+    @Test("It warns if the management plugin rejects its requests, because it cannot show broker alarms then", .long)
     func managementRefuses() async throws {
         try await Isolated.use { place in
             var address = try #require(URLComponents(string: place.stack.managementURL))

@@ -1,6 +1,7 @@
 import FleetModel
 import FleetTestKit
 import Foundation
+import TestSupport
 import Testing
 
 /// How each command reacts to invalid arguments and settings.
@@ -91,7 +92,7 @@ struct WrongInputTests {
         (["status", "--config", "/tmp"], setting, "/tmp"),
     ]
 
-    @Test("Invalid arguments get a documented exit status and a message that names the problem")
+    @Test("Invalid arguments get a documented exit status and a message that names the problem", .long)
     func rows() async throws {
         try await Isolated.use { place in
             try await place.withStore { try await $0.remember(subsystems: ["gaia"]) }

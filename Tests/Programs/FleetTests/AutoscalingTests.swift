@@ -26,6 +26,7 @@ struct AutoscalingTests {
 
     @Test(
         "A scaler follows the metrics from 0 to 10 workers and back, and every job succeeds in its first attempt",
+        .long,
         arguments: [SubsystemMode.fifo, .fair])
     func scaler(mode: SubsystemMode) async throws {
         try await TestFleet.use(workers: 0) { fleet in

@@ -94,7 +94,7 @@ struct DelayHeaderTests {
         }
     }
 
-    @Test("Each entrance refuses what it cannot do")
+    @Test("Each entrance refuses what it cannot do", .long)
     func refusals() async throws {
         try await withFleet(.fair) { fleet in
             let tooLate = hour.merging([JobHeader.expiresAt: .int(WallClock.milliseconds + 3_000_000)]) { $1 }

@@ -78,7 +78,7 @@ struct EventTests {
         }
     }
 
-    @Test("Damaged text from a pull worker is repaired, and the outcome is kept")
+    @Test("Damaged text from a pull worker is repaired, and the outcome is kept", .long)
     func damagedText() async throws {
         try await PullFleet.use { pull in
             let worker = try await pull.register("w")
@@ -112,7 +112,7 @@ struct EventTests {
         }
     }
 
-    @Test("Half of a surrogate pair in a text parameter is refused with that reason, by AMQP and by HTTP")
+    @Test("Half of a surrogate pair in a text parameter is refused with that reason, by AMQP and by HTTP", .long)
     func halfPair() async throws {
         try await HTTPFleet.use(definitions: [Work.definition(Recorder())]) { web in
             func reason(_ key: String, _ payload: String) async throws -> String {

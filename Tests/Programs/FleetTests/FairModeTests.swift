@@ -95,7 +95,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("A flood leaves the broker while all slots are busy, and a job of another subject overtakes it")
+    @Test("A flood leaves the broker while all slots are busy, and a job of another subject overtakes it", .long)
     func flood() async throws {
         try await withFleet { fleet in
             let flood = try (0..<2_000).map { try job("a\($0)", subject: "a") }
@@ -184,7 +184,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("Switching the mode under load loses no job and runs none twice")
+    @Test("Switching the mode under load loses no job and runs none twice", .long)
     func switching() async throws {
         try await withFleet(workers: 2, slots: 5) { fleet in
             for round in 0..<6 {
@@ -200,7 +200,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("Paused jobs wait in the backlog, where they can be cancelled", arguments: ["test", Work.type.name])
+    @Test("Paused jobs wait in the backlog, where they can be cancelled", .long, arguments: ["test", Work.type.name])
     func pause(_ scope: String) async throws {
         try await withFleet { fleet in
             _ = try await fleet.store.pause(scope, reason: "")
@@ -216,7 +216,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("A group goes on after its running job is cancelled, or has passed its deadline")
+    @Test("A group goes on after its running job is cancelled, or has passed its deadline", .long)
     func interrupted() async throws {
         try await withFleet { fleet in
             let group = JobGroup("g", onFailure: .skip)
@@ -231,7 +231,7 @@ struct FairModeTests {
         }
     }
 
-    @Test("A picked job that only another release can parse waits for it; one that none can parse is discarded")
+    @Test("A picked job that only another release can parse waits for it; one that none can parse is discarded", .long)
     func releases() async throws {
         try await withFleet(workers: 0) { fleet in
             // A remote worker needs no liveness lock, so the leader does not end its epoch.

@@ -41,7 +41,7 @@ struct ForeignClientTests {
         }
     }
 
-    @Test("The Python example reports a job that the fleet rejected")
+    @Test("The Python example reports a job that the fleet rejected", .long)
     func refused() async throws {
         let python = try await Self.python()
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { fleet in

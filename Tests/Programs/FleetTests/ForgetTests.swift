@@ -85,7 +85,7 @@ struct ForgetTests {
         }
     }
 
-    @Test("If a store cannot be reached, the others are erased, and the command fails")
+    @Test("If a store cannot be reached, the others are erased, and the command fails", .long)
     func incomplete() async throws {
         try await Isolated.use { place in
             let run = try await Program.run(

@@ -27,7 +27,7 @@ struct OutageTests {
     }
 
     /// The number of jobs for each fault.
-    private static let jobs = 1_000
+    private static let jobs = isLongRun ? 1_000 : 500
 
     /// On a busy machine a server can take minutes to start.
     private static let patientStart = ["GAIA_START_WAIT_MS": "\(noTimeLimit.milliseconds)"]
@@ -165,7 +165,7 @@ struct OutageTests {
         }
     }
 
-    @Test("A worker is not ready while the database or the broker is down, but stays alive")
+    @Test("A worker is not ready while the database or the broker is down, but stays alive", .long)
     func readiness() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
@@ -197,7 +197,7 @@ struct OutageTests {
         }
     }
 
-    @Test("If the broker rejects logins for a while, no process ends, and a running job runs once")
+    @Test("If the broker rejects logins for a while, no process ends, and a running job runs once", .long)
     func refusedLogin() async throws {
         try await use { servers, place in
             let broker = servers.broker
@@ -244,7 +244,7 @@ struct OutageTests {
         }
     }
 
-    @Test("A result that a client waits for survives a restart of the broker, and the job runs once")
+    @Test("A result that a client waits for survives a restart of the broker, and the job runs once", .long)
     func awaitedResult() async throws {
         let (recorder, gate) = (Recorder(), Gate())
         let definition = Work.definition(recorder, timeout: .seconds(600)) { work, _ in
@@ -269,7 +269,7 @@ struct OutageTests {
         }
     }
 
-    @Test("During a broker alarm 'gaia enqueue' gives up, and 'gaia status' names the alarm")
+    @Test("During a broker alarm 'gaia enqueue' gives up, and 'gaia status' names the alarm", .long)
     func alarm() async throws {
         try await use { servers, place in
             _ = try await Program.run(try Program.gaia, ["topology", "apply"], environment: place.environment)
@@ -290,7 +290,8 @@ struct OutageTests {
         }
     }
 
-    @Test("A queue that answers late is not taken for empty: its subsystem stays, and a person is erased from it")
+    @Test(
+        "A queue that answers late is not taken for empty: its subsystem stays, and a person is erased from it", .long)
     func lateQueue() async throws {
         try await use { servers, place in
             @Sendable func gaia(_ arguments: String...) async throws -> Bool {
@@ -319,7 +320,7 @@ struct OutageTests {
         }
     }
 
-    @Test("Dead letters that are dropped while their queue is slow do not return")
+    @Test("Dead letters that are dropped while their queue is slow do not return", .long)
     func lateAcknowledgements() async throws {
         try await use { servers, place in
             try await TestFleet.use(place, workers: 0) { fleet in
@@ -366,7 +367,7 @@ struct OutageTests {
         }
     }
 
-    @Test("A worker is not ready if the broker has lost its consumer without telling it")
+    @Test("A worker is not ready if the broker has lost its consumer without telling it", .long)
     func consumerLost() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
@@ -393,7 +394,7 @@ struct OutageTests {
         }
     }
 
-    @Test("If one of two workers has lost its consumer, it notices that jobs wait and none arrive")
+    @Test("If one of two workers has lost its consumer, it notices that jobs wait and none arrive", .long)
     func oneConsumerLost() async throws {
         try await use { servers, place in
             try await ProgramGroup.use(environment: place.environment) { programs in
@@ -433,7 +434,7 @@ struct OutageTests {
         }
     }
 
-    @Test("A worker that starts without a database waits for it")
+    @Test("A worker that starts without a database waits for it", .long)
     func databaseLate() async throws {
         try await use { servers, place in
             try await servers.database.stopImmediately()
@@ -511,7 +512,7 @@ struct OutageTests {
         }
     }
 
-    @Test("A worker that starts without a broker waits for it")
+    @Test("A worker that starts without a broker waits for it", .long)
     func brokerLate() async throws {
         try await use { servers, place in
             try servers.broker.kill()

@@ -35,7 +35,7 @@ struct RunCancelTests {
 
     @Test(
         "Cancel stops running and queued jobs, the clean-up runs once, and retry runs the others again",
-        arguments: SubsystemMode.allCases)
+        arguments: SubsystemMode.allCases.firstUnlessLong)
     func cancelAndRetry(mode: SubsystemMode) async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             _ = try await fleet.store.setMode(mode, of: "test")

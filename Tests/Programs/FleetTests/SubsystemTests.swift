@@ -100,7 +100,8 @@ struct SubsystemTests {
     }
 
     @Test(
-        "status, explain and a waiting enqueue name what is missing to serve a subsystem", arguments: ["fifo", "fair"])
+        "status, explain and a waiting enqueue name what is missing to serve a subsystem", .long,
+        arguments: ["fifo", "fair"])
     func unserved(mode: String) async throws {
         try await TestFleet.use(workers: 0) { fleet in
             let environment = fleet.place.environment
@@ -132,7 +133,7 @@ struct SubsystemTests {
         }
     }
 
-    @Test("gaia status shows a host that a worker does not call because of its circuit breaker")
+    @Test("gaia status shows a host that a worker does not call because of its circuit breaker", .long)
     func breaker() async throws {
         try await HTTPTarget.use { _ in
             500

@@ -52,7 +52,7 @@ package struct HTTPFleet: Sendable {
             // Like 'gaia subsystem add', because their workers can start later.
             try await fleet.store.remember(subsystems: ["gaia", "test"])
             for subsystem in pulled { try await fleet.store.serveByPull(subsystem) }
-            try await fleet.addDispatcher(subsystems: ["gaia"]) { $0.poll = .milliseconds(100) }
+            try await fleet.addDispatcher(subsystems: ["gaia"])
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 try await HTTPClient.use { http in
                     var running: [(ChildProcess, String)] = []
