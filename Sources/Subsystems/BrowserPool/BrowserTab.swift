@@ -78,14 +78,14 @@ package final class BrowserTab: Sendable {
     ///
     /// - Returns: when the navigation is committed or has failed, not when the page is loaded.
     /// - Throws: ``BrowserPoolError/Reason/schemeRefused``, ``DevToolsError``.
-    package func navigate(to url: String, referrer: String? = nil, within limit: Duration? = nil) async throws
+    package func navigate(to url: String, within limit: Duration? = nil) async throws
         -> Page.Navigate.Answer
     {
         guard Self.isAllowed(url) else {
             metrics.blockedNavigation()
             throw BrowserPoolError(.schemeRefused, "jobs can open only http, https and data URLs, and about:blank")
         }
-        return try await session.send(Page.Navigate(url: url, referrer: referrer), within: limit)
+        return try await session.send(Page.Navigate(url: url), within: limit)
     }
 
     /// Checks how the text starts. Rejects text that the browser could interpret differently, because browsers ignore some spaces

@@ -33,14 +33,6 @@ package struct DevToolsError: Error, Sendable, Hashable, CustomStringConvertible
     }
 
     package var description: String { message }
-
-    /// Whether further commands to the page or browser cannot succeed.
-    package var isFinal: Bool {
-        switch reason {
-        case .closed, .detached, .crashed: true
-        default: false
-        }
-    }
 }
 
 /// Limits of a connection.

@@ -3,18 +3,8 @@ package enum Browser {
     package struct GetVersion: DevToolsCommand {
         package static let method = "Browser.getVersion"
         package struct Answer: DevToolsAnswer, Decodable {
-            /// Such as `HeadlessChrome/156.0.8078.108`.
-            package var product: String
             package var userAgent: String
-            package var protocolVersion: String
         }
-        package init() {}
-    }
-
-    /// Makes the browser exit. Its answer may be lost.
-    package struct Close: DevToolsCommand {
-        package static let method = "Browser.close"
-        package typealias Answer = NoAnswer
         package init() {}
     }
 
@@ -67,7 +57,6 @@ package enum Browser {
         package var receivedBytes: Double
         /// `inProgress`, `completed` or `canceled`.
         package var state: String
-        package var filePath: String?
     }
 }
 

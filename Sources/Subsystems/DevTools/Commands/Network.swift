@@ -41,7 +41,6 @@ package enum Network {
         package var requestId: String
         package var loaderId: String
         package var request: Request
-        package var timestamp: Double
         package var type: String?
         package var frameId: String?
     }
@@ -55,7 +54,6 @@ package enum Network {
         package static let method = "Network.responseReceived"
         package var requestId: String
         package var loaderId: String
-        package var timestamp: Double
         package var type: String
         package var response: Response
         package var frameId: String?
@@ -64,29 +62,20 @@ package enum Network {
     package struct Response: Decodable, Sendable {
         package var url: String
         package var status: Int
-        package var statusText: String
         package var headers: [String: String]
-        package var mimeType: String
-        package var encodedDataLength: Double
-        package var `protocol`: String?
     }
 
     package struct LoadingFinished: DevToolsEvent {
         package static let method = "Network.loadingFinished"
         package var requestId: String
-        package var timestamp: Double
-        package var encodedDataLength: Double
     }
 
     package struct LoadingFailed: DevToolsEvent {
         package static let method = "Network.loadingFailed"
         package var requestId: String
-        package var timestamp: Double
         package var type: String
         /// Such as `net::ERR_SOCKS_CONNECTION_FAILED`.
         package var errorText: String
-        package var canceled: Bool?
-        package var blockedReason: String?
     }
 }
 
@@ -114,13 +103,6 @@ package enum Fetch {
             self.requestId = requestId
             self.errorReason = errorReason
         }
-    }
-
-    package struct ContinueRequest: DevToolsCommand {
-        package static let method = "Fetch.continueRequest"
-        package typealias Answer = NoAnswer
-        package var requestId: String
-        package init(requestId: String) { self.requestId = requestId }
     }
 
     package struct RequestPaused: DevToolsEvent {

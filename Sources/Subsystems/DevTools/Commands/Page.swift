@@ -17,11 +17,7 @@ package enum Page {
             package var errorText: String?
         }
         package var url: String
-        package var referrer: String?
-        package init(url: String, referrer: String? = nil) {
-            self.url = url
-            self.referrer = referrer
-        }
+        package init(url: String) { self.url = url }
     }
 
     package struct SetLifecycleEventsEnabled: DevToolsCommand {
@@ -35,7 +31,6 @@ package enum Page {
         package var id: String
         package var loaderId: String
         package var url: String
-        package var mimeType: String
         /// The URL that failed, if an error page is shown.
         package var unreachableUrl: String?
     }
@@ -78,7 +73,6 @@ package enum Page {
         package var loaderId: String
         /// `init`, `commit`, `DOMContentLoaded`, `load`, `networkAlmostIdle`, `networkIdle` and others.
         package var name: String
-        package var timestamp: Double
     }
 
     package struct FrameNavigated: DevToolsEvent {

@@ -43,8 +43,6 @@ package enum Runtime {
         package var value: JSONSlice?
         /// Such as `object`, `string` or `undefined`.
         package var type: String
-        /// Such as `node`, `null` or `promise`.
-        package var subtype: String?
         package var objectId: String?
         /// The exception, if it threw one.
         package var exception: Exception?
@@ -53,7 +51,6 @@ package enum Runtime {
             struct Parts: Decodable {
                 struct Result: Decodable {
                     var type: String
-                    var subtype: String?
                     var objectId: String?
                 }
                 var result: Result
@@ -61,7 +58,6 @@ package enum Runtime {
             }
             let parts = try json.decode(Parts.self)
             type = parts.result.type
-            subtype = parts.result.subtype
             objectId = parts.result.objectId
             exception = parts.exceptionDetails
             value = json["result"]?["value"]
@@ -75,8 +71,6 @@ package enum Runtime {
         }
         /// Such as `Uncaught`.
         package var text: String
-        /// Counted from 0.
-        package var lineNumber: Int
         package var url: String?
         var exception: Thrown?
 
@@ -96,28 +90,24 @@ package enum Runtime {
         /// `log`, `error`, `warning` and others.
         package var type: String
         package var args: [RemoteObject]
-        package var timestamp: Double
     }
 
     package struct ExceptionThrown: DevToolsEvent {
         package static let method = "Runtime.exceptionThrown"
-        package var timestamp: Double
         package var exceptionDetails: Exception
     }
 
     package struct RemoteObject: Decodable, Sendable {
         package var type: String
-        package var subtype: String?
         package var description: String?
         /// The value, if it is a string.
         package var text: String?
 
-        private enum Keys: String, CodingKey { case type, subtype, description, value }
+        private enum Keys: String, CodingKey { case type, description, value }
 
         package init(from decoder: any Decoder) throws {
             let members = try decoder.container(keyedBy: Keys.self)
             type = try members.decode(String.self, forKey: .type)
-            subtype = try members.decodeIfPresent(String.self, forKey: .subtype)
             description = try members.decodeIfPresent(String.self, forKey: .description)
             text = type == "string" ? try members.decodeIfPresent(String.self, forKey: .value) : nil
         }
@@ -141,7 +131,6 @@ package enum Log {
             package var level: String
             package var text: String
             package var url: String?
-            package var timestamp: Double
         }
     }
 }

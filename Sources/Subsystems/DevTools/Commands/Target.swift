@@ -82,9 +82,7 @@ package enum Target {
         package var targetId: String
         /// `page`, `iframe`, `worker`, `service_worker` and others.
         package var type: String
-        package var title: String
         package var url: String
-        package var attached: Bool
         package var browserContextId: String?
     }
 
@@ -97,7 +95,6 @@ package enum Target {
         package static let method = "Target.targetCrashed"
         package var targetId: String
         package var status: String
-        package var errorCode: Int
     }
 
     package struct DetachedFromTarget: DevToolsEvent {
